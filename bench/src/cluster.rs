@@ -280,7 +280,8 @@ fn compare_replicas(
     let context = injector.context.clone();
     let ends: Vec<u64> =
         (0..context.partitions.len()).map(|partition| context.checker().end(partition)).collect();
-    let (all, holders) = (injector.fleet.running(), injector.holders()?);
+    let all = injector.fleet.running();
+    let holders = injector.holders()?;
     for attempt in 1.. {
         progress.set_message("comparing the disks of the nodes".to_owned());
         injector.fleet.terminate(&all)?;

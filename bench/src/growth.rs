@@ -31,10 +31,12 @@ pub(crate) fn run(
     let works = chosen(common, u64::from(gigabytes) * GIGABYTE)?;
     sys::raise_open_files_limit()
         .map_err(|error| failed("failed to raise the open file limit for a thousand connections", error))?;
-    let (dir, cpu) = (environment.testbed.path().join("growth"), environment.testbed.pins.server);
+    let dir = environment.testbed.path().join("growth");
+    let cpu = environment.testbed.pins.server;
     let site = Site { nodes, start: Start::usual(dir, cpu, environment.backend.name()) };
     let progress = Progress::new(works.len() * PARTS.len(), common.rounds.into(), common.json_only);
-    let (mut found, mut done) = (Vec::new(), 0..);
+    let mut found = Vec::new();
+    let mut done = 0..;
     for round in 0..usize::from(common.rounds) {
         for work in &works {
             for turn in 0..PARTS.len() {

@@ -28,7 +28,8 @@ fn a_limit_against_several_bases_takes_the_least_of_each_round() {
 fn amplification_lowers_the_base_by_what_the_disk_really_wrote() {
     let mut all = [series("part", &[5_000]), series("disk", &[20_000])];
     let account = &mut all[0].samples[0].account;
-    (account.wall_us, account.disk_write_bytes) = (2_000_000, 20_000);
+    account.wall_us = 2_000_000;
+    account.disk_write_bytes = 20_000;
     let limit = Limit::at_least("part", Figure::Bytes, 0.5, vec![Base::PartByAmplification("disk")]);
     assert_eq!(limit.judge(&all).unwrap().measured.median, 0.5, "twice its payload in twice its time");
 }

@@ -177,7 +177,8 @@ fn notes(document: &Document, all: &[Series], environment: &Environment) -> Vec<
     let shares =
         all.iter().flat_map(|series| series.samples.iter().map(|sample| sample.account.other_share()));
     if let Some(busy) = RoundStats::of(shares).filter(|share| share.median > BUSY_SHARE) {
-        let (median, max) = (busy.median * 100.0, busy.max * 100.0);
+        let median = busy.median * 100.0;
+        let max = busy.max * 100.0;
         notes.push(format!(
             "other processes used {median:.0} % of the CPU in the median part and {max:.0} % in the \
              busiest; compare ratios within a round, not absolute times"

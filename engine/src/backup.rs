@@ -147,7 +147,8 @@ impl<B: IoBackend> BackupShard<B> {
     /// # Errors
     /// The shard cannot be read, or a node has been started on it.
     pub async fn open(backend: &B, spec: ShardLogSpec, is_staged: bool) -> Result<BackupShard<B>> {
-        let (id, mut machines) = (spec.shard, StoredSnapshots::default());
+        let id = spec.shard;
+        let mut machines = StoredSnapshots::default();
         let log = match is_staged {
             true => recovery::recover_staged(backend, spec, &mut machines).await?,
             false => recovery::recover(backend, spec, &mut machines).await?.log,
@@ -163,7 +164,8 @@ impl<B: IoBackend> BackupShard<B> {
     /// # Errors
     /// The error of `work` or of the journal.
     pub async fn write(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
-        let (outcome, never) = (RefCell::new(Ok(())), Notify::new());
+        let outcome = RefCell::new(Ok(()));
+        let never = Notify::new();
         let result = async {
             let (Either::Left(result) | Either::Right(result)) =
                 select2(work, self.log.clone().run_checkpointer(self.machines.clone())).await;
@@ -334,8 +336,8 @@ impl<B: IoBackend> BackupShard<B> {
 /// # Errors
 /// A snapshot is invalid.
 pub fn with_consumption_of(earlier: &RaftGroupState, later: RaftGroupState) -> Result<RaftGroupState> {
-    let (shares, parts) =
-        (partition_snapshot::split(&earlier.machine)?.shares, partition_snapshot::split(&later.machine)?);
+    let shares = partition_snapshot::split(&earlier.machine)?.shares;
+    let parts = partition_snapshot::split(&later.machine)?;
     let machine = match shares == parts.shares {
         true => later.machine,
         false => partition_snapshot::PartitionSnapshot { shares, ..parts }.encode(),
@@ -374,7 +376,8 @@ mod tests {
     fn state(term: u32, offsets: std::ops::Range<u64>) -> RaftGroupState {
         let start =
             SnapshotPoint { index: Index(1), term: Term(term), conf: Conf::of_voters([ReplicaId(1)]) };
-        let (log_start, next_offset) = (Offset(offsets.start), Offset(offsets.end));
+        let log_start = Offset(offsets.start);
+        let next_offset = Offset(offsets.end);
         let empty = RaftGroupState::initial(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(1), start);
         RaftGroupState { log_start, next_offset, epochs: vec![(Term(term), log_start)], ..empty }
     }

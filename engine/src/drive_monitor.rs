@@ -90,7 +90,8 @@ impl DriveMonitor {
 
     /// Returns the probe unless it has ended.
     fn advance(&self, mut probe: Probe, driver: &Driver, now: Mono) -> Option<Probe> {
-        let ((term, index), took) = (probe.entry, now.since(probe.began));
+        let (term, index) = probe.entry;
+        let took = now.since(probe.began);
         probe.own = probe.own.or((driver.persisted_index() >= index).then_some(took));
         probe.peers =
             probe.peers.or(are_majority(driver, |id| driver.matched(id) >= Some(index)).then_some(took));

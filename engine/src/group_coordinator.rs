@@ -171,7 +171,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
 
     /// Proposes a command, ordered after all earlier proposals. The receiver yields its outcome.
     fn propose(&self, command: &Command) -> Result<Receiver<Result<Result<Outcome>>>> {
-        let (shard, receiver) = (self.shard(), self.offsets.propose(command.encode())?);
+        let shard = self.shard();
+        let receiver = self.offsets.propose(command.encode())?;
         shard.mark_dirty(&self.offsets);
         shard.flush();
         Ok(receiver)
@@ -207,7 +208,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
     fn store_generation(&self, group: SubscriptionName, generation: Generation, reason: StoreReason) {
         let set = SetGeneration { group: group.clone(), bounds: self.bounds(), generation };
         let proposed = self.propose(&Command::SetGeneration(set));
-        let (shard, term) = (self.shard(), self.term.get());
+        let shard = self.shard();
+        let term = self.term.get();
         drop(self.shard().backend.spawn(async move {
             let result = match proposed {
                 Ok(receiver) => {

@@ -49,13 +49,16 @@ impl<B: IoBackend> LeaderElection<B> {
     }
 
     async fn run(self: Rc<Self>) {
-        let (backend, mut ready) = (&self.shard.backend, BTreeSet::new());
+        let backend = &self.shard.backend;
+        let mut ready = BTreeSet::new();
         let mut check_at = backend.now().plus(CHECK_INTERVAL);
         while !self.shard.is_closing() {
             let is_urgent = self.shard.is_drive_slow() || self.shard.live().stored.maintenance;
             let pause = if is_urgent { URGENT_INTERVAL } else { check_at.since(backend.now()) };
             let _ = timeout(backend, pause, self.wake.notified()).await;
-            let (is_check, mut returns, mut now_ready) = (backend.now() >= check_at, 0, BTreeSet::new());
+            let is_check = backend.now() >= check_at;
+            let mut returns = 0;
+            let mut now_ready = BTreeSet::new();
             let partitions = self.shard.partitions().into_iter().map(|partition| partition.raft_group());
             let all =
                 Vec::from_iter([RaftGroupId::METADATA, RaftGroupId::OFFSETS].into_iter().chain(partitions));
@@ -69,7 +72,8 @@ impl<B: IoBackend> LeaderElection<B> {
                 backend.yield_now().await;
             }
             if is_check {
-                (ready, check_at) = (now_ready, backend.now().plus(CHECK_INTERVAL));
+                ready = now_ready;
+                check_at = backend.now().plus(CHECK_INTERVAL);
             }
         }
     }
@@ -77,7 +81,8 @@ impl<B: IoBackend> LeaderElection<B> {
     /// Starts the transfers that are urgent, and the returns that `may_return` allows.
     fn transfer(&self, raft_groups: &[RaftGroupId], mut may_return: impl FnMut(RaftGroupId) -> bool) {
         let view = self.shard.view();
-        let (ranking, tiering) = (Ranking::of(&view), self.shard.tiering());
+        let ranking = Ranking::of(&view);
+        let tiering = self.shard.tiering();
         let mut visit = |replica: &dyn RaftReplica<B>| {
             let mut driver = replica.driver().borrow_mut();
             let Some(driver) = driver.as_mut() else { return };

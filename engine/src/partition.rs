@@ -143,7 +143,8 @@ impl<B: IoBackend> Partition<B> {
         machine: PartitionState,
         settings: Rc<TopicSettings>,
     ) -> Partition<B> {
-        let (topic, number) = (log.state().topic, log.state().partition);
+        let topic = log.state().topic;
+        let number = log.state().partition;
         let next_offset = Cell::new(log.high_watermark());
         let start = driver.as_ref().map_or(log.state().start.index, |driver| driver.start().index);
         let recent = RecentEntries::new(start, log.take_replayed());
@@ -395,8 +396,9 @@ impl<B: IoBackend> Partition<B> {
         }
         let (view, times) = batch::check_produced(&batch, settings.batch_bytes_max(limits))
             .map_err(|error| self.named(error))?;
-        let (count, sequence, is_transactional) =
-            (view.record_count(), BatchSequence::of(&view), view.is_transactional());
+        let count = view.record_count();
+        let sequence = BatchSequence::of(&view);
+        let is_transactional = view.is_transactional();
         let expected = if let Some((Acks::Conditional(offset), _)) = ack { Some(offset) } else { None };
         let ack = ack.map(|(acks, ack)| (Requirement::of(acks, is_transactional), ack));
         if self.in_flight_bytes.get() + batch.len() > limits.uncommitted_bytes_per_group_max {

@@ -65,8 +65,11 @@ impl RecentEntries {
         elsewhere: impl IntoIterator<Item = Entry>,
     ) -> Vec<Entry> {
         let from = self.entries.partition_point(|entry| entry.index < first);
-        let (mut here, mut there) = (self.entries.range(from..).peekable(), elsewhere.into_iter().peekable());
-        let (mut run, mut bytes, mut next) = (Vec::new(), 0, first);
+        let mut here = self.entries.range(from..).peekable();
+        let mut there = elsewhere.into_iter().peekable();
+        let mut run = Vec::new();
+        let mut bytes = 0;
+        let mut next = first;
         while next <= last {
             let entry = here.next_if(|entry| entry.index == next).cloned();
             let Some(entry) = entry.or_else(|| there.next_if(|entry| entry.index == next)) else { break };

@@ -35,7 +35,8 @@ pub(crate) struct StoredRecord<'a> {
 impl StoredRecord<'_> {
     /// The value of the last header with this key.
     pub(crate) fn last_header(&self, key: &str) -> Option<&[u8]> {
-        let (mut reader, mut found) = (self.header_reader, None);
+        let mut reader = self.header_reader;
+        let mut found = None;
         for _ in 0..self.headers {
             let (name, value) = (reader.nullable().ok()?, reader.nullable().ok()?);
             found = if name == Some(key.as_bytes()) { value } else { found };
@@ -92,7 +93,9 @@ impl<'a> RecordReader<'a> {
             self.payload = Payload::new(batch)?;
         }
         self.spanning.clear();
-        (self.position, self.is_spanning_complete, self.parser) = (0, false, RecordParser::new(batch));
+        self.position = 0;
+        self.is_spanning_complete = false;
+        self.parser = RecordParser::new(batch);
         Ok(())
     }
 
@@ -216,7 +219,8 @@ impl<'a> RecordParser<'a> {
         let left = self.records_left.checked_sub(1);
         self.records_left = left.ok_or_else(|| malformed("the batch has more records than it declares"))?;
         let mut reader = Reader::new(bytes);
-        let (_length, _attributes) = (reader.len()?, reader.byte()?);
+        let _length = reader.len()?;
+        let _attributes = reader.byte()?;
         let timestamp = self.batch.base_timestamp().0.checked_add(reader.long()?);
         let timestamp = timestamp.ok_or_else(|| malformed("a record's timestamp is out of range"))?;
         let deltas = self.delta_min..=self.batch.last_offset_delta();

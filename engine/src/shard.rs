@@ -252,7 +252,8 @@ impl<B: IoBackend> Shard<B> {
             );
             return Error::new(Code::UnknownTopic, message);
         };
-        let (topic, number) = (topic.name.as_str(), placed.number.0);
+        let topic = topic.name.as_str();
+        let number = placed.number.0;
         let replica = placed.at((self.node, self.id)).or(placed.on(self.node));
         let (code, message) = match replica.map(|replica| replica.shard) {
             None => (
@@ -276,7 +277,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// The name of any Raft group in logs and errors. It does not allocate for a partition on this shard.
     pub fn partition_name(&self, raft_group: RaftGroupId) -> PartitionName {
-        let (partitions, view) = (self.partitions.borrow(), self.view.borrow());
+        let partitions = self.partitions.borrow();
+        let view = self.view.borrow();
         match partitions.get(&raft_group) {
             // A stored partition that the metadata does not contain is named by its topic's id.
             Some(partition) if partition.is_named() || view.topic_by_id(partition.topic()).is_none() => {

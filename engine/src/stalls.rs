@@ -165,8 +165,8 @@ impl AckTimer {
     /// Records the append, whether it has succeeded or not.
     pub(crate) fn finish(self) {
         let now = (self.recorder.clock)();
-        let (mut latencies, persisted) =
-            (self.recorder.latencies.borrow_mut(), self.persisted.unwrap_or(now));
+        let mut latencies = self.recorder.latencies.borrow_mut();
+        let persisted = self.persisted.unwrap_or(now);
         latencies.ack.count_ns(now.0.saturating_sub(self.received.0));
         latencies.queueing.count_ns(self.proposed.0.saturating_sub(self.received.0));
         latencies.disk.count_ns(persisted.0.saturating_sub(self.proposed.0));
@@ -178,8 +178,9 @@ impl AckTimer {
 
     #[cold]
     fn stages(&self, now: Mono) -> StageTimes {
-        let (recorder, persisted, mut times) =
-            (&self.recorder, self.persisted.unwrap_or(now), StageTimes::default());
+        let recorder = &self.recorder;
+        let persisted = self.persisted.unwrap_or(now);
+        let mut times = StageTimes::default();
         for (range, stage, activity) in [
             (
                 self.received..self.proposed,

@@ -200,7 +200,8 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
         let mut driver = self.driver.borrow_mut();
         let driver = driver.as_mut().ok_or_else(corrupt_error::<M>)?;
         let index = driver.propose(EntryKind::Command, command).map_err(|_| not_serving::<M>(driver))?;
-        let (term, (sender, receiver)) = (driver.term(), oneshot());
+        let term = driver.term();
+        let (sender, receiver) = oneshot();
         self.waiters.borrow_mut().push_back(Waiter { index, term, sender });
         Ok(receiver)
     }

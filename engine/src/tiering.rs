@@ -107,7 +107,8 @@ impl<B: IoBackend> Context<B> {
 
     /// The same, with the keys of a partition.
     fn client_for(&self, partition: &Partition<B>) -> Result<(StoreClient<B>, keys::PartitionKeys)> {
-        let (client, view) = (self.client()?, self.shard.view());
+        let client = self.client()?;
+        let view = self.shard.view();
         let topic = view.topic_by_id(partition.topic()).ok_or_else(|| partition.topic_deleted())?;
         let keys = keys::PartitionKeys::new(
             &keys::topic(client.cluster, topic.name.as_str(), topic.id),
@@ -131,7 +132,8 @@ impl<B: IoBackend> Context<B> {
 
     /// Waits for the memory of one object. A node has enough for two.
     async fn upload_memory(&self, bytes: usize) -> memory::Reservation {
-        let (_first, pool) = (self.upload_queue.acquire().await, self.node.borrow().upload_memory.clone());
+        let _first = self.upload_queue.acquire().await;
+        let pool = self.node.borrow().upload_memory.clone();
         loop {
             match pool.reserve(bytes, 2 * self.shard.limits.tiering_object_bytes) {
                 Some(reservation) => return reservation,
@@ -192,7 +194,8 @@ impl<B: IoBackend> TieredStorage<B> {
         if self.is_started.replace(true) {
             return;
         }
-        let (this, shard) = (self.clone(), &self.context.shard);
+        let this = self.clone();
+        let shard = &self.context.shard;
         shard.spawn(async move {
             let mut partitions = 0;
             while !this.context.shard.is_closing() {
@@ -214,7 +217,8 @@ impl<B: IoBackend> TieredStorage<B> {
 
     /// Returns the number of the shard's partitions.
     async fn pass(&self) -> u32 {
-        let (shard, partitions) = (&self.context.shard, self.context.shard.partitions());
+        let shard = &self.context.shard;
+        let partitions = self.context.shard.partitions();
         self.context.cache.expire(shard.backend.now(), &self.context.node.borrow().read_memory);
         self.context.paces.expire(shard.backend.now());
         self.tasks.expire(shard.backend.now());

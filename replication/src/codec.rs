@@ -117,7 +117,8 @@ impl Message {
         let [from, to, index, commit, reject_hint] = [(); 5].map(|()| head.get_u64_le());
         let [term, log_term, commit_term] = [(); 3].map(|()| u64::from(head.get_u32_le()));
         let count = usize::from(head.get_u16_le());
-        let (kind, flags) = (head.get_u8(), head.get_u8());
+        let kind = head.get_u8();
+        let flags = head.get_u8();
         let msg_type = named(&KINDS, kind).ok_or(MessageError::Kind(kind))?;
         rule(from != 0 && to != 0 && from != to, "its sender or receiver is missing, or they are the same")?;
         rule(term != 0, "it has no term")?;
@@ -127,7 +128,10 @@ impl Message {
             rule(log_term != 0 && log_term <= term, "its log term is zero or ahead of its term")?;
         }
         let mut m = eraftpb::Message { from, to, index, commit, reject_hint, ..Default::default() };
-        (m.msg_type, m.term, m.log_term, m.commit_term) = (msg_type, term, log_term, commit_term);
+        m.msg_type = msg_type;
+        m.term = term;
+        m.log_term = log_term;
+        m.commit_term = commit_term;
         m.reject = flags & REJECT != 0;
         if flags & TRANSFER != 0 {
             m.context = Bytes::from_static(CAMPAIGN_TRANSFER);
@@ -146,7 +150,8 @@ impl Message {
                 let conf = Conf::decode(take(heads, count)?)?;
                 let point = m.mut_snapshot().mut_metadata();
                 rule(index != 0 && !conf.voters.is_empty(), "a snapshot of an uninitialized log")?;
-                (point.index, point.term) = (index, log_term);
+                point.index = index;
+                point.term = log_term;
                 point.set_conf_state(conf.to_raft());
                 (m.index, m.log_term) = (0, 0);
             }

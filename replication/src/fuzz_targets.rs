@@ -12,7 +12,8 @@ pub fn raft_message(data: &[u8]) {
     };
     let mut payloads = Bytes::copy_from_slice(payloads);
     while !heads.is_empty() {
-        let (heads_before, payloads_before) = (heads, payloads.len());
+        let heads_before = heads;
+        let payloads_before = payloads.len();
         let Ok(message) = Message::decode(&mut heads, &mut payloads) else { return };
         let mut again = BytesMut::new();
         message.encode(&mut again);

@@ -230,7 +230,8 @@ impl Message {
             let mut entries = self.0.take_entries().into_vec();
             let rest = entries.split_off(fitting);
             let last = entries.last().expect("one entry always fits");
-            let (index, log_term) = (last.index, last.term);
+            let index = last.index;
+            let log_term = last.term;
             let next = eraftpb::Message { index, log_term, entries: rest.into(), ..(*self.0).clone() };
             self.0.entries = entries.into();
             parts.push(std::mem::replace(&mut self, Message::new(next)));

@@ -112,7 +112,9 @@ impl Restored {
     /// The first inconsistency. [`crate::Driver::new`] panics on the same; a caller that can take the
     /// partition offline checks here first.
     pub fn check(&self) -> Result<(), RestoredError> {
-        let (start, applied, commit) = (self.start.index, self.applied, self.hard_state.commit);
+        let start = self.start.index;
+        let applied = self.applied;
+        let commit = self.hard_state.commit;
         let (last, last_term) = self.last;
         if !(start <= applied && applied <= commit && commit <= last && last_term <= self.hard_state.term) {
             return Err(RestoredError::Order { start, applied, commit, last });

@@ -66,7 +66,8 @@ fn an_idle_sole_voter_costs_less_than_5_kib_and_a_write_allocates_nothing_per_en
         write(driver, &payload, count);
         CALLS.load(Ordering::Relaxed) - before
     };
-    let (one, many) = (calls(&mut driver, 1), calls(&mut driver, 1000));
+    let one = calls(&mut driver, 1);
+    let many = calls(&mut driver, 1000);
     println!("allocations: {one} for a Ready of one entry, {many} for a Ready of a thousand");
     assert!(many < one + 100, "buffers grow, but no entry has an allocation of its own");
 }

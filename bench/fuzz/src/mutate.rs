@@ -102,7 +102,8 @@ fn splice(input: &mut Vec<u8>, corpus: &[Vec<u8>], rng: &mut Rng) {
         return;
     }
     let other = rng.pick(corpus).expect("the corpus is not empty");
-    let (front, back) = (rng.index(input.len() + 1), rng.index(other.len() + 1));
+    let front = rng.index(input.len() + 1);
+    let back = rng.index(other.len() + 1);
     input.truncate(front);
     input.extend_from_slice(&other[back..]);
 }

@@ -229,7 +229,9 @@ impl Campaign {
             }
         }
         shrunk.event_log.iter().for_each(|line| println!("  {line}"));
-        let (seed, name, steps) = (verdict.plan.seed, verdict.plan.scenario, verdict.plan.steps);
+        let seed = verdict.plan.seed;
+        let name = verdict.plan.scenario;
+        let steps = verdict.plan.steps;
         println!(
             "\nagain: cargo run --profile simulation -p flumen-sim -- --seed {seed} --scenario {name} --steps {steps} --trace"
         );
@@ -237,7 +239,8 @@ impl Campaign {
 
     fn summary(&self) -> bool {
         let seconds = self.began.elapsed().as_secs_f64();
-        let (seeds, events) = (self.stats.of("seeds"), self.stats.of("events"));
+        let seeds = self.stats.of("seeds");
+        let events = self.stats.of("events");
         println!("{}", self.stats);
         println!(
             "{seeds} seeds, {events} events in {seconds:.1} s: {:.0} events/s, {:.2} seeds/s",
@@ -333,7 +336,9 @@ fn main() -> ExitCode {
         }
     };
     quiet_panics();
-    let (stats, scenarios, failed) = (Stats::default(), Vec::new(), Vec::new());
+    let stats = Stats::default();
+    let scenarios = Vec::new();
+    let failed = Vec::new();
     let mut campaign = Campaign { args, scenario, stats, scenarios, failed, began: Instant::now() };
     if campaign.run() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -57,7 +57,8 @@ impl Shared {
     /// Starts an incarnation with a budget of steps.
     pub fn begin_incarnation(&self, steps: u64, killed_during_request: bool) {
         let mut sim = self.lock();
-        (sim.killed_during_request, sim.kill_scheduled) = (killed_during_request, false);
+        sim.killed_during_request = killed_during_request;
+        sim.kill_scheduled = false;
         sim.steps_left = steps;
         sim.over = false;
     }

@@ -40,7 +40,8 @@ pub(crate) fn live_partitions(shared: &Shared) -> Vec<PartitionRef> {
     let mut live_partitions = Vec::new();
     for run in sim.oracle.topics.live() {
         for (key, (raft_group, shard)) in run.keys().zip(&run.raft_groups) {
-            let (raft_group, shard) = (RaftGroupId(*raft_group), ShardId(*shard));
+            let raft_group = RaftGroupId(*raft_group);
+            let shard = ShardId(*shard);
             live_partitions.push(PartitionRef { key, topic: run.name.clone(), raft_group, shard });
         }
     }

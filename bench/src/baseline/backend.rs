@@ -131,7 +131,8 @@ impl BackendBaseline {
     fn start(&self) -> Result<(Server, TcpStream)> {
         let (events, received) = mpsc::channel();
         let file = (self.shape != Shape::RoundTrip).then(|| self.testbed.small().to_owned());
-        let (cpus, dir) = (vec![self.testbed.pins.server], self.testbed.path().to_owned());
+        let cpus = vec![self.testbed.pins.server];
+        let dir = self.testbed.path().to_owned();
         let placement = Placement { cpus, spins: true, dir };
         let run = self.backend.run.clone();
         let thread = thread::spawn(move || run(&placement, BackendServer { file, events }));

@@ -64,7 +64,8 @@ async fn client(
     };
     let stream = backend.connect(address).await.unwrap();
     let mut rest = Bytes::from((1..=requests).flat_map(request).collect::<Vec<u8>>());
-    let (mut responded, mut cuts) = (0, cuts.into_iter().cycle());
+    let mut responded = 0;
+    let mut cuts = cuts.into_iter().cycle();
     while responded < requests as usize * RESPONSE_BYTES {
         let piece = rest.split_to(cuts.next().unwrap().min(rest.len()));
         if !piece.is_empty() {

@@ -83,7 +83,8 @@ fn serve(
     mut work: impl FnMut(&[u8; REQUEST_BYTES]) -> io::Result<()>,
 ) -> io::Result<ServerUse> {
     let mut request = [0; REQUEST_BYTES];
-    let (began, cpu) = (Instant::now(), sys::thread_cpu_time()?);
+    let began = Instant::now();
+    let cpu = sys::thread_cpu_time()?;
     let mut acks = 0;
     loop {
         match stream.read_exact(&mut request) {

@@ -20,7 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// One request in flight for about `length`, with blocking calls.
 pub fn ping(mut stream: TcpStream, length: Duration) -> Result<Sample> {
     stream.set_read_timeout(Some(TIMEOUT)).map_err(|e| failed("failed to set a socket timeout", e))?;
-    let (request, mut response) = ([7; REQUEST_BYTES], [0; RESPONSE_BYTES]);
+    let request = [7; REQUEST_BYTES];
+    let mut response = [0; RESPONSE_BYTES];
     let mut sample = Sample::default();
     let start = Instant::now() + warm_up(length);
     let end = start + length;

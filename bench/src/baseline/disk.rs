@@ -110,7 +110,8 @@ impl Disk {
         let writes = self.access == Access::Overwrite;
         let file = if writes { open_durable(path)? } else { open_read(path)? };
         let share = size / self.depth as u64;
-        let (base, mut ring) = (share * lane as u64, Ring::new(share));
+        let base = share * lane as u64;
+        let mut ring = Ring::new(share);
         let mut buffer = Aligned::noise(self.bytes);
         let operation = || -> io::Result<()> {
             let position = base + ring.take(self.bytes as u64);
@@ -125,7 +126,9 @@ impl Disk {
 
     fn append(&self, path: &Path, start: Instant, length: Duration) -> io::Result<Sample> {
         const EXTENT_BYTES: u64 = 64 << 20;
-        let (file, buffer, mut position) = (create_direct(path, true)?, Aligned::noise(self.bytes), 0_u64);
+        let file = create_direct(path, true)?;
+        let buffer = Aligned::noise(self.bytes);
+        let mut position = 0_u64;
         std::fs::remove_file(path)?;
         repeat(start, length, || {
             if position.is_multiple_of(EXTENT_BYTES) {

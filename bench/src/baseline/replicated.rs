@@ -48,7 +48,9 @@ impl Replicated {
 
     /// The leader and the client are pinned as in the other baselines. The followers share the client's CPU.
     fn measure(&self, length: Duration) -> Result<Sample> {
-        let (pins, bytes, [own, first, second]) = (self.testbed.pins, self.testbed.sizes.small, &self.files);
+        let pins = self.testbed.pins;
+        let bytes = self.testbed.sizes.small;
+        let [own, first, second] = &self.files;
         let (leader, client) = loopback_pair()?;
         let (to_own, at_own) = UnixStream::pair().map_err(|e| failed("failed to open a socket pair", e))?;
         let (at_first, to_first) = loopback_pair()?;
@@ -98,7 +100,8 @@ fn lead(mut client: TcpStream, disks: &[File; DISKS]) -> io::Result<ServerUse> {
     let mut request = [0; REQUEST_BYTES];
     // The response bytes outstanding from each disk.
     let mut owed = [0; DISKS];
-    let (began, cpu) = (Instant::now(), sys::thread_cpu_time()?);
+    let began = Instant::now();
+    let cpu = sys::thread_cpu_time()?;
     let mut acks = 0;
     loop {
         match client.read_exact(&mut request) {
@@ -150,7 +153,8 @@ mod tests {
             client.set_read_timeout(Some(time)).unwrap();
             (&client).read_exact(&mut response).is_ok()
         };
-        let (moment, long) = (Duration::from_millis(50), Duration::from_secs(60));
+        let moment = Duration::from_millis(50);
+        let long = Duration::from_secs(60);
         let mut written = |disk: usize| {
             disks[disk].read_exact(&mut [0; REQUEST_BYTES]).unwrap();
             disks[disk].write_all(&[0; RESPONSE_BYTES]).unwrap();

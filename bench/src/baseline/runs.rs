@@ -43,15 +43,14 @@ impl Runs {
     /// Writes runs of `run_bytes` to `partitions` partitions concurrently. The part's name is like
     /// `recycled_1024k_x8`.
     pub fn new(testbed: &Arc<Testbed>, strategy: WriteStrategy, run_bytes: usize, partitions: usize) -> Runs {
-        let (kib, how) = (run_bytes >> 10, format!("{strategy:?}").to_lowercase());
+        let kib = run_bytes >> 10;
+        let how = format!("{strategy:?}").to_lowercase();
         let goes = match strategy {
             WriteStrategy::Twice => "durable in a journal, and again into reserved segments".to_owned(),
             _ => format!("durable in {how} segments, and 4 KiB for each in a journal"),
         };
-        let (name, about) = (
-            format!("{how}_{kib}k_x{partitions}"),
-            format!("runs of {kib} KiB, {partitions} at a time: {goes}"),
-        );
+        let name = format!("{how}_{kib}k_x{partitions}");
+        let about = format!("runs of {kib} KiB, {partitions} at a time: {goes}");
         Runs { testbed: testbed.clone(), name, about, strategy, run_bytes, partitions }
     }
 
@@ -99,11 +98,13 @@ impl Runs {
 
     /// Measures the time to write as many bytes as the testbed's large file has.
     fn pass(&self, run: &Aligned) -> Result<Duration> {
-        let (testbed, is_twice) = (&self.testbed, self.strategy == WriteStrategy::Twice);
+        let testbed = &self.testbed;
+        let is_twice = self.strategy == WriteStrategy::Twice;
         let journal = &open_durable(if is_twice { testbed.large() } else { testbed.small() })?;
         let segments =
             (0..self.partitions).map(|partition| self.segment(partition)).collect::<Result<Vec<_>>>()?;
-        let (began, at) = (Instant::now(), |error| failed("disk I/O failed", error));
+        let began = Instant::now();
+        let at = |error| failed("disk I/O failed", error);
         std::thread::scope(|scope| {
             let write = |segment| {
                 on_cpu(scope, testbed.pins.server, move || {
@@ -133,7 +134,8 @@ impl Part for Runs {
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
         self.testbed.counted(&[], || {
-            let (run, mut sample) = (Aligned::noise(WRITE_GROUP_BYTES_MAX), Sample::default());
+            let run = Aligned::noise(WRITE_GROUP_BYTES_MAX);
+            let mut sample = Sample::default();
             while sample.elapsed < length {
                 sample.elapsed += self.pass(&run)?;
                 sample.bytes += self.testbed.sizes.large;

@@ -25,7 +25,8 @@ fn testbed() -> (tempfile::TempDir, Arc<Testbed>) {
 
 fn glommio() -> BackendEntry {
     BackendEntry::new("glommio", |place| {
-        let (cpus, probe_dir) = (place.cpus.clone(), place.dir.clone());
+        let cpus = place.cpus.clone();
+        let probe_dir = place.dir.clone();
         let config = GlommioConfig { cpus, spin: Duration::ZERO, dsync: DsyncMethod::ODsync, probe_dir };
         Ok(GlommioMachine::new(config))
     })

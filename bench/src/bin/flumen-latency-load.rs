@@ -16,7 +16,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     for line in std::io::stdin().lines() {
         let line = line?;
         let (count, interval) = line.split_once(' ').ok_or("a line is COUNT INTERVAL_NS")?;
-        let (mut samples, interval) = (vec![0; count.parse()?], Duration::from_nanos(interval.parse()?));
+        let mut samples = vec![0; count.parse()?];
+        let interval = Duration::from_nanos(interval.parse()?);
         for sample in &mut samples {
             let began = Instant::now();
             producer.send_and_wait(topic, 0, None, Some(&[b'x'; 256]))?;

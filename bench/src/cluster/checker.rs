@@ -145,7 +145,8 @@ impl Checker {
         match event {
             Event::Began { writer, partition } => {
                 assert_eq!(writer, self.next_writer(), "writers are counted");
-                let (acked, refused) = (Spans::default(), Spans::default());
+                let acked = Spans::default();
+                let refused = Spans::default();
                 self.writers.push(Writer { partition, sent: 0, acked, refused });
             }
             Event::Sent { writer, below } => self.writers[writer as usize].sent = below,
@@ -244,7 +245,8 @@ impl Checker {
         self.learn(at_ms, partition, offset, mark, &by.name());
         let reading = self.readings.get_mut(&(by, partition)).expect("it was made above");
         let seen = reading.seen.entry(mark.writer).or_default();
-        let (is_again, end) = (seen.has(mark.number), seen.end());
+        let is_again = seen.has(mark.number);
+        let end = seen.end();
         seen.add(mark.number..mark.number + 1);
         if is_again || mark.number < end {
             let (kind, how) = match is_again {
@@ -262,7 +264,8 @@ impl Checker {
         let mut missing = Vec::new();
         let writers = self.writers.iter().enumerate().filter(|(_, writer)| writer.partition == partition);
         for (number, writer) in writers {
-            let (number, unseen) = (number as u32, Spans::default());
+            let number = number as u32;
+            let unseen = Spans::default();
             let seen = reading.seen.get(&number).unwrap_or(&unseen);
             for gap in seen.gaps(writer.sent) {
                 let lost: Vec<_> = writer.acked.within(gap.clone()).collect();

@@ -27,7 +27,8 @@ pub(super) fn machines(dir: &Path) -> Result<Vec<Member>> {
 
 /// Sends the request to each node in turn until one responds.
 pub(super) fn call_any_node<R: Request>(nodes: &[SocketAddr], request: &R) -> Result<R::Reply> {
-    let (deadline, mut nodes) = (Instant::now() + TIMEOUT, nodes.iter().cycle());
+    let deadline = Instant::now() + TIMEOUT;
+    let mut nodes = nodes.iter().cycle();
     loop {
         let connected =
             RawConnection::connect_following(nodes.next().expect("there is a node"), Some(ShardId(0)));
@@ -167,7 +168,8 @@ impl FaultInjector {
     }
 
     pub(super) fn drain(&mut self, down: Duration) -> Result<String> {
-        let ((_, node), killed) = (self.spare()?, self.any_machine());
+        let (_, node) = self.spare()?;
+        let killed = self.any_machine();
         self.context.log_action(format!("node {node} is drained"));
         self.admin_operation(AdminOperation::Drain(node))?;
         self.wait(down / 2)?;

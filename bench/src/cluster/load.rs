@@ -45,7 +45,8 @@ async fn play(context: &Arc<RunContext>, mut rng: Rng) -> Result<()> {
     if has_natives {
         native::wait_for_topics(context).await;
     }
-    let (mut writers, mut readers) = (JoinSet::new(), JoinSet::new());
+    let mut writers = JoinSet::new();
+    let mut readers = JoinSet::new();
     for partition in 0..context.partitions.len() {
         for _ in 0..context.workload.writers {
             writers.spawn_local(writer::write(context.clone(), partition, rng.fork()));
@@ -135,7 +136,8 @@ async fn create_topics(context: &RunContext) -> Result<()> {
     };
     let topics = context.workload.topics.iter().map(topic).collect();
     let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(1000);
-    let (mut links, began) = (Links::new(&context.nodes), Instant::now());
+    let mut links = Links::new(&context.nodes);
+    let began = Instant::now();
     let mut last = "no node responded".to_owned();
     for node in (0..context.nodes.len()).cycle() {
         if context.routes.borrow().all_have_leaders() {

@@ -89,13 +89,15 @@ impl<'a> Writer<'a> {
 
     /// Writes `bursts` bursts and waits for their acks. Sometimes it exits without waiting.
     async fn run(mut self, mut bursts: usize, rng: &mut Rng) {
-        let (mut next_burst, mut phase) = (Instant::now(), self.context.phase.subscribe());
+        let mut next_burst = Instant::now();
+        let mut phase = self.context.phase.subscribe();
         loop {
             let has_more = bursts > 0 && self.context.is(Phase::Load);
             if self.open.is_empty() && !has_more {
                 return;
             }
-            let (has_capacity, is_open) = (has_more && self.open.len() < OPEN_MAX, !self.open.is_empty());
+            let has_capacity = has_more && self.open.len() < OPEN_MAX;
+            let is_open = !self.open.is_empty();
             tokio::select! {
                 outcome = async { (&mut self.open.front_mut().expect("there is one").1).await }, if is_open => {
                     let (number, _) = self.open.pop_front().expect("it was there");
@@ -117,7 +119,8 @@ impl<'a> Writer<'a> {
     }
 
     fn send(&mut self, rng: &mut Rng) {
-        let (place, number) = (self.context.partitions[self.partition], self.next_number);
+        let place = self.context.partitions[self.partition];
+        let number = self.next_number;
         self.next_number += 1;
         self.context.record(Event::Sent { writer: self.id, below: self.next_number });
         let value = RecordId { writer: self.id, number }.value(rng.index(200));
@@ -129,7 +132,8 @@ impl<'a> Writer<'a> {
         let place = self.context.partitions[self.partition].name();
         match outcome {
             Ok(at) => {
-                let (writer, offset) = (self.id, at.offset.map(|offset| offset.0));
+                let writer = self.id;
+                let offset = at.offset.map(|offset| offset.0);
                 self.context.record(Event::Acked { writer, numbers: number..number + 1, offset });
                 true
             }

@@ -76,7 +76,8 @@ async fn accept_loop(
     listens: SocketAddr,
     proxies: watch::Receiver<State>,
 ) -> io::Result<()> {
-    let (at, gone) = (listener.local_addr()?, Arc::new(Notify::new()));
+    let at = listener.local_addr()?;
+    let gone = Arc::new(Notify::new());
     let mut listener = TcpListener::from_std(listener)?;
     loop {
         tokio::select! {
@@ -127,7 +128,8 @@ async fn proxy_connection(
     caller.set_nodelay(true)?;
     called.set_nodelay(true)?;
     called.write_all(&greeting).await?;
-    let ((from_caller, to_caller), (from_called, to_called)) = (caller.into_split(), called.into_split());
+    let (from_caller, to_caller) = caller.into_split();
+    let (from_called, to_called) = called.into_split();
     tokio::select! {
         ended = forward(from_caller, to_called, (from, to), proxies.clone()) => ended,
         ended = forward(from_called, to_caller, (to, from), proxies) => ended,
@@ -170,7 +172,8 @@ mod tests {
 
     /// Connects node 1 to node 2 and returns both ends.
     fn connected() -> (PeerProxies, std::net::TcpStream, std::net::TcpStream) {
-        let (listener, node) = (address::listen().unwrap(), address::listen().unwrap());
+        let listener = address::listen().unwrap();
+        let node = address::listen().unwrap();
         let at = listener.local_addr().unwrap();
         // Node 1 receives no connections.
         let unused = address::listen().unwrap();
@@ -224,8 +227,10 @@ mod tests {
 
     #[test]
     fn the_proxy_refuses_connections_while_its_node_is_down() {
-        let (listener, node) = (address::listen().unwrap(), address::listen().unwrap());
-        let (at, listens) = (listener.local_addr().unwrap(), node.local_addr().unwrap());
+        let listener = address::listen().unwrap();
+        let node = address::listen().unwrap();
+        let at = listener.local_addr().unwrap();
+        let listens = node.local_addr().unwrap();
         let _proxies = PeerProxies::open(vec![(listener, listens)]).unwrap();
         drop(node);
         let refused = || {

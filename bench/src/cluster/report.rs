@@ -119,7 +119,8 @@ impl Report {
             let stopped = Stopped { rounds, median_ms: spread.median, worst_ms: spread.max };
             self.stopped.insert(round.fault, stopped);
         }
-        let (checker, actions) = (context.checker(), context.actions());
+        let checker = context.checker();
+        let actions = context.actions();
         (self.records_acked, self.positions_committed) = checker.counts();
         self.anomalies = checker.findings().count();
         let around = |at_ms: u32| {
@@ -147,13 +148,15 @@ impl Report {
         let _ =
             writeln!(text, "{:16} {:>6} {:>22} {:>9}", "fault", "rounds", "writes stopped: median", "worst");
         for (fault, stopped) in &self.stopped {
-            let (median, worst) = (millis(stopped.median_ms), millis(stopped.worst_ms));
+            let median = millis(stopped.median_ms);
+            let worst = millis(stopped.worst_ms);
             let _ = writeln!(text, "{fault:16} {:>6} {median:>22} {worst:>9}", stopped.rounds);
         }
         for left_out in &self.left_out {
             let _ = writeln!(text, "{left_out}");
         }
-        let (records, positions) = (self.records_acked, self.positions_committed);
+        let records = self.records_acked;
+        let positions = self.positions_committed;
         let _ = writeln!(
             text,
             "\n{records} records acked, {positions} positions committed, {} transfers committed",

@@ -80,7 +80,8 @@ impl SmallDisk {
     pub(super) fn fill(&self) -> Result<()> {
         let at = |error| failed("failed to fill the small disk", error);
         let file = File::create(self.ballast()).map_err(at)?;
-        let (mut end, mut piece) = (0, PIECE_BYTES);
+        let mut end = 0;
+        let mut piece = PIECE_BYTES;
         while piece >= BLOCK_BYTES {
             match sys::allocate(&file, end, piece) {
                 Ok(()) => end += piece,

@@ -127,14 +127,12 @@ impl ThreeNodes {
         Box::new(RunAs::new(part, move |part, length| {
             let bytes = Limits::production().cache_bytes as u64
                 + Limits::production().catch_up_bytes_per_second * (length.as_secs() + 1);
-            let (leaders, mut producer) =
-                ([self.leader(&measured)?, self.leader(&load)?], self.producer(&load)?);
+            let leaders = [self.leader(&measured)?, self.leader(&load)?];
+            let mut producer = self.producer(&load)?;
             let follower =
                 (0..NODES).find(|node| !leaders.contains(node)).expect("two of three lead at most");
-            let (fleet, requests) = (
-                self.fleet.lock().unwrap_or_else(PoisonError::into_inner),
-                bytes / producer.bytes_per_request(),
-            );
+            let fleet = self.fleet.lock().unwrap_or_else(PoisonError::into_inner);
+            let requests = bytes / producer.bytes_per_request();
             fleet.set_paused(follower, true)?;
             let missed = run_count(producer.as_mut(), load.in_flight.into(), requests);
             fleet.set_paused(follower, false).and(missed)?;
@@ -183,7 +181,9 @@ impl ThreeNodes {
                 wait_until("the reassignment makes progress", || left().map(|now| now != old || now == 0))?;
                 Ok((left()?, Instant::now()))
             };
-            let ((before, began), sample, (after, ended)) = (fresh()?, part.run(length)?, fresh()?);
+            let (before, began) = fresh()?;
+            let sample = part.run(length)?;
+            let (after, ended) = fresh()?;
             growth::admin_operation(&nodes, AdminOperation::Move(raft_group, Vec::new()))?;
             wait_until("the reassignment is cancelled", || {
                 Ok(growth::admin_operation(&nodes, AdminOperation::Look)?.moving.is_empty())

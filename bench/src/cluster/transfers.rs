@@ -37,10 +37,13 @@ pub(super) struct Transfers {
 impl Transfers {
     pub(super) fn begin(context: &Arc<RunContext>, rng: &mut Rng) -> Result<Transfers> {
         client(&context.natives).admin()?.create_topic(TOPIC, ACCOUNTS, &[])?;
-        let (ledger, running) = (Arc::<Mutex<Ledger>>::default(), Arc::new(()));
+        let ledger = Arc::<Mutex<Ledger>>::default();
+        let running = Arc::new(());
         let producers = IDS.map(|id| {
-            let (context, ledger, running, mut rng) =
-                (context.clone(), ledger.clone(), Arc::downgrade(&running), rng.fork());
+            let context = context.clone();
+            let ledger = ledger.clone();
+            let running = Arc::downgrade(&running);
+            let mut rng = rng.fork();
             thread::spawn(move || {
                 if let Err(error) = produce(&client(&context.natives), id, &ledger, &running, &mut rng) {
                     context.report_anomaly(Kind::Refused, id, error.to_string());
@@ -54,7 +57,8 @@ impl Transfers {
     pub(super) fn finish(self, dir: &Path, members: &Arc<dyn Members>) -> Result<u64> {
         let Transfers { context, ledger, running, producers } = self;
         let mut restored = layout::members(dir, SHARDS, 1)?.remove(0);
-        (restored.data, restored.form) = (dir.join("backup"), Vec::new());
+        restored.data = dir.join("backup");
+        restored.form = Vec::new();
         let before_backup = lock(&ledger).committed();
         let mut backup = Command::new(members.start(&restored).get_program());
         let backup =
@@ -72,7 +76,8 @@ impl Transfers {
         }
         let mut fleet = Fleet::new(members.clone(), vec![restored], None);
         fleet.start(0).and_then(|()| fleet.wait_ready(0))?;
-        let (mut ledger, copy) = (lock(&ledger), fleet.natives());
+        let mut ledger = lock(&ledger);
+        let copy = fleet.natives();
         if let Some((kind, what)) = ledger.audit(&postings(&client(&copy))?, &before_backup) {
             context.report_anomaly(kind, "the restored backup", what);
         }
@@ -123,8 +128,9 @@ fn produce(
 
 /// Returns false if it leaves the transaction open.
 fn transfer(producer: &mut TransactionalProducer, ledger: &Mutex<Ledger>, rng: &mut Rng) -> Result<bool> {
-    let (number, amount, from) =
-        (lock(ledger).begin(), rng.between(1, 1_000) as i64, rng.below(ACCOUNTS.into()) as u32);
+    let number = lock(ledger).begin();
+    let amount = rng.between(1, 1_000) as i64;
+    let from = rng.below(ACCOUNTS.into()) as u32;
     producer.begin()?;
     for (account, amount) in [(from, -amount), ((from + 1) % ACCOUNTS, amount)] {
         // A failed record must make the commit fail.
@@ -156,8 +162,9 @@ fn postings(client: &Client) -> Result<Vec<Posting>> {
     producer.begin()?;
     (0..ACCOUNTS).try_for_each(|account| producer.send(&NewRecord::to(TOPIC).partition(account)))?;
     producer.commit().map_err(CommitError::into_cause)?;
-    let (mut subscriber, mut postings, mut ends) =
-        (client.subscriber(SubscriberSettings::default())?, Vec::new(), 0);
+    let mut subscriber = client.subscriber(SubscriberSettings::default())?;
+    let mut postings = Vec::new();
+    let mut ends = 0;
     subscriber.add_topic(TOPIC);
     while ends < ACCOUNTS {
         let record = subscriber.next(Some(READ_TIMEOUT))?;

@@ -155,12 +155,14 @@ impl Writer {
     /// Produces to one node, resending the unacknowledged batches first. Returns when leadership changes, or
     /// after an error once the remaining responses have arrived.
     async fn produce_to(&mut self, mut link: Link, node: usize, rng: &mut Rng) -> io::Result<()> {
-        let (mut in_flight, mut is_refused) = (VecDeque::new(), false);
+        let mut in_flight = VecDeque::new();
+        let mut is_refused = false;
         for batch in &self.open {
             in_flight.push_back((self.send(&mut link, batch).await?, batch.numbers.start));
         }
         let mut routes = self.context.routes.subscribe();
-        let (partition, mut last_response) = (self.partition, Instant::now());
+        let partition = self.partition;
+        let mut last_response = Instant::now();
         loop {
             let goes_on = !is_refused && !self.is_dead;
             if in_flight.is_empty() && (!goes_on || self.is_done()) {

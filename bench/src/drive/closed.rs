@@ -81,7 +81,8 @@ pub fn run_count(target: &mut (impl Target + ?Sized), window: u64, requests: u64
 fn run(target: &mut (impl Target + ?Sized), load: ClosedLoop, clock: &mut impl Clock) -> Result<Sample> {
     let (start, end) = (load.warm_up, load.warm_up + load.length);
     let mut in_flight = InFlight::default();
-    let (mut next, mut done) = (0, Vec::with_capacity(load.window as usize));
+    let mut next = 0;
+    let mut done = Vec::with_capacity(load.window as usize);
     let mut sample = Sample { elapsed: load.length, ..Sample::default() };
     let mut timeline = Timeline::new(load.length, SLICES);
     let mut now = clock.now();

@@ -28,12 +28,14 @@ pub(super) fn write_and_read(dir: &Path, bytes: u64) -> Result<Times> {
     let lane_bytes = bytes.div_ceil(LANES).next_multiple_of(WRITE_BYTES as u64);
     let refused = |error| failed(format!("disk I/O failed in {}", dir.display()), error);
     let write = |path: &Path| {
-        let (file, noise) = (create_direct(path, true).map_err(refused)?, Aligned::noise(WRITE_BYTES));
+        let file = create_direct(path, true).map_err(refused)?;
+        let noise = Aligned::noise(WRITE_BYTES);
         let mut positions = (0..lane_bytes).step_by(WRITE_BYTES);
         positions.try_for_each(|position| file.write_all_at(noise.bytes(), position)).map_err(refused)
     };
     let read = |path: &Path| {
-        let (file, mut buffer) = (open_read(path)?, Aligned::noise(READ_BYTES));
+        let file = open_read(path)?;
+        let mut buffer = Aligned::noise(READ_BYTES);
         let mut positions = (0..lane_bytes).step_by(READ_BYTES);
         positions.try_for_each(|position| file.read_exact_at(buffer.bytes_mut(), position)).map_err(refused)
     };

@@ -51,8 +51,8 @@ impl Curve {
         let of_step = || found.iter().filter(|one| one.step == step);
         let at = |size: u64| of_step().filter(move |one| one.size == size);
         let sizes: Vec<u64> = of_step().map(|one| one.size).collect::<BTreeSet<_>>().into_iter().collect();
-        let (seconds, memory) =
-            (|one: &Measurement| one.seconds, |one: &Measurement| one.resident_bytes as f64);
+        let seconds = |one: &Measurement| one.seconds;
+        let memory = |one: &Measurement| one.resident_bytes as f64;
         let cpu = |one: &Measurement| one.cpu_seconds;
         let point = |&size: &u64| {
             let of = |get: fn(&Measurement) -> f64| RoundStats::of(at(size).map(get));
@@ -73,8 +73,9 @@ impl Curve {
         let tenfold_disk = RoundStats::of(
             rounds().filter_map(|(much, little)| Some(much.disk_seconds? / little.disk_seconds?)),
         );
-        let (tenfold_time, tenfold_cpu, tenfold_memory) =
-            (tenfold(seconds)?, tenfold(cpu)?, tenfold(memory)?);
+        let tenfold_time = tenfold(seconds)?;
+        let tenfold_cpu = tenfold(cpu)?;
+        let tenfold_memory = tenfold(memory)?;
         let holds = tenfold_time.median.max(tenfold_memory.median) <= TENFOLD_MAX;
         let points = sizes.iter().map(point).collect::<Option<_>>()?;
         Some(Curve {
@@ -99,8 +100,10 @@ impl Curve {
 
     fn verdict(&self) -> String {
         let times = |of: RoundStats| format!("{:.1} ({:.1}–{:.1})", of.median, of.min, of.max);
-        let (time, memory) = (times(self.tenfold_time), times(self.tenfold_memory));
-        let (verdict, cpu) = (if self.holds { "holds" } else { "MISSED" }, times(self.tenfold_cpu));
+        let time = times(self.tenfold_time);
+        let memory = times(self.tenfold_memory);
+        let verdict = if self.holds { "holds" } else { "MISSED" };
+        let cpu = times(self.tenfold_cpu);
         let disk =
             self.tenfold_disk.map(|disk| format!(". The bare disk took {} times as long", times(disk)));
         let disk = disk.unwrap_or_default();
@@ -255,7 +258,8 @@ mod tests {
 
     #[test]
     fn the_disk_baseline_is_shown_for_steps_that_have_one() {
-        let (with, without) = (report(2, 0), report(1, 0));
+        let with = report(2, 0);
+        let without = report(1, 0);
         assert!(with.text().contains("The bare disk took 1000.0 (1000.0–1000.0) times as long"));
         assert!(
             with.text().contains("the bare disk 2000.00 s") && with.page().contains("<title>the bare disk")

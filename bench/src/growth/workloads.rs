@@ -88,7 +88,8 @@ fn begin(node: &dyn Node) -> Result<Began> {
 }
 
 fn found(step: Step, size: u64, (began, cpu): Began, node: &dyn Node) -> Result<Measurement> {
-    let (seconds, counters) = (began.elapsed().as_secs_f64(), node.counters()?);
+    let seconds = began.elapsed().as_secs_f64();
+    let counters = node.counters()?;
     let cpu_seconds = counters.cpu.saturating_sub(cpu).as_secs_f64();
     Ok(Measurement {
         step,
@@ -107,12 +108,14 @@ fn write(node: &dyn Node, load: &Load, requests: u64) -> Result<()> {
 /// Waits until most acknowledged data is in segments. A small size fits in the journal and the cache, and
 /// would otherwise be timed without creating its files.
 fn wait_for_segments(node: &dyn Node, bytes: u64) -> Result<()> {
-    let (mut flushed, mut since) = (0, Instant::now());
+    let mut flushed = 0;
+    let mut since = Instant::now();
     while flushed < bytes / 10 * 9 && since.elapsed() < SEGMENT_FLUSH_TIMEOUT {
         thread::sleep(Duration::from_millis(10));
         let now = node.counters()?.segment_flush_bytes;
         if now > flushed {
-            (flushed, since) = (now, Instant::now());
+            flushed = now;
+            since = Instant::now();
         }
     }
     Ok(())
@@ -134,7 +137,8 @@ fn restart(
 }
 
 fn partitions(site: &Site<'_>, count: u64) -> Result<Vec<Measurement>> {
-    let (node, load) = (site.nodes.open(&site.start)?, Load { partitions: count as u32, ..WIDE });
+    let node = site.nodes.open(&site.start)?;
+    let load = Load { partitions: count as u32, ..WIDE };
     let began = begin(&*node)?;
     write(&*node, &load, count * BATCHES_EACH)?;
     wait_for_segments(&*node, count * BATCHES_EACH * u64::from(WIDE.records * WIDE.record_bytes))?;

@@ -148,7 +148,8 @@ fn machine_ticks(stat: &str) -> Option<(u64, u64)> {
 /// character, so parsing starts after the last `)`.
 fn process_ticks(stat: &str) -> Option<u64> {
     let mut rest = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
-    let (user, system): (u64, u64) = (rest.next()?.parse().ok()?, rest.next()?.parse().ok()?);
+    let user: u64 = rest.next()?.parse().ok()?;
+    let system: u64 = rest.next()?.parse().ok()?;
     Some(user + system)
 }
 

@@ -59,7 +59,8 @@ fn head(page: &mut String, document: &Document, title: &str) {
 
 /// The result at a glance.
 fn tiles(page: &mut String, document: &Document) {
-    let (result, ratio) = (&document.result, &document.ratio);
+    let result = &document.result;
+    let ratio = &document.ratio;
     let against = |floor: f64, backend: f64| match (floor > 0.0, backend > 0.0) {
         (false, false) => String::new(),
         _ => {

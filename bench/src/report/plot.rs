@@ -177,7 +177,8 @@ fn rule(svg: &mut String, y: f64, name: &str, strong: bool) {
 
 /// Draws a vertical grid line with its label.
 fn post(svg: &mut String, x: f64, name: &str) {
-    let (top, bottom) = (TOP, HEIGHT - BOTTOM);
+    let top = TOP;
+    let bottom = HEIGHT - BOTTOM;
     let _ = write!(svg, "<line class=\"grid\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{top}\" y2=\"{bottom}\"/>");
     let anchor = if x > WIDTH - RIGHT - 12.0 { "end" } else { "middle" };
     let y = HEIGHT - BOTTOM + 20.0;

@@ -30,7 +30,8 @@ pub fn latency_plot(document: &Document) -> Option<String> {
     for line in &lines {
         let part = document.parts.iter().find(|part| part.name == line.name);
         let about = escape(part.map_or("", |part| &part.about));
-        let (class, name) = (plot::class(line.colour), escape(line.name));
+        let class = plot::class(line.colour);
+        let name = escape(line.name);
         let _ = write!(svg, "<path class=\"line bold {class}\" d=\"M{LEFT} {}h22\"/>", y - 4.0);
         let _ = write!(svg, "<text x=\"{}\" y=\"{y}\">{name}: {about}</text>", LEFT + 30.0);
         y += ROW_HEIGHT;

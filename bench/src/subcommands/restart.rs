@@ -40,11 +40,9 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
         let load = Load { partitions, keep_bytes: Some(stored_bytes), ..LOAD };
         Stored { load, stored_bytes }
     };
-    let (little, much, wide) = (
-        stored(STORED_BYTES, PARTITIONS),
-        stored(10 * STORED_BYTES, PARTITIONS),
-        stored(STORED_BYTES, PARTITIONS_MANY),
-    );
+    let little = stored(STORED_BYTES, PARTITIONS);
+    let much = stored(10 * STORED_BYTES, PARTITIONS);
+    let wide = stored(STORED_BYTES, PARTITIONS_MANY);
     let mut parts = baselines(environment);
     for (name, stored) in [("restart", little), ("restart_tenfold", much), ("restart_10000", wide)] {
         parts.push(Box::new(Restart::new(

@@ -61,7 +61,8 @@ impl Nodes for ChildNodes {
             return Ok(Box::new(NativeNode::connect_secure(address, &security)?));
         }
         // The node listens on a loopback address of its own, which its certificate does not name.
-        let (address, security) = (address::free(1)?[0], security.with_server_name(SECURED_HOST)?);
+        let address = address::free(1)?[0];
+        let security = security.with_server_name(SECURED_HOST)?;
         let mut child = Running::start((self.command)(start, address), start)?;
         let deadline = Instant::now() + TIMEOUT;
         loop {

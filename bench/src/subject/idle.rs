@@ -50,7 +50,8 @@ impl Idle {
     fn measure(&mut self, length: Duration) -> Result<Sample> {
         self.open_connections()?;
         thread::sleep(CATCH_UP);
-        let (began, before) = (Instant::now(), self.subject.node.counters()?);
+        let began = Instant::now();
+        let before = self.subject.node.counters()?;
         thread::sleep(length);
         let now = self.subject.node.counters()?;
         let mut server = now.used_since(before, began.elapsed());

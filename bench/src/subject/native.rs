@@ -83,7 +83,8 @@ impl NativeNode {
                     format!("topic '{name}' does not exist; write to it before reading"),
                 )
             })?;
-            let (partitions, settings) = (load.partitions, settings(load));
+            let partitions = load.partitions;
+            let settings = settings(load);
             connection.call(&CreateTopicRequest { name: name.to_owned(), partitions, settings })?;
         }
         let deadline = Instant::now() + READY_TIMEOUT;

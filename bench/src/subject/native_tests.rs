@@ -185,7 +185,9 @@ fn take(
 fn serve(memory: &Mutex<Memory>, mut stream: TcpStream) {
     stream.set_nodelay(true).unwrap();
     let shared = Arc::new(Mutex::new(stream.try_clone().unwrap()));
-    let (mut received, mut open, mut piece) = (BytesMut::new(), false, [0; 4096]);
+    let mut received = BytesMut::new();
+    let mut open = false;
+    let mut piece = [0; 4096];
     while let Ok(bytes @ 1..) = stream.read(&mut piece) {
         received.extend_from_slice(&piece[..bytes]);
         while take(memory, &shared, &mut received, &mut open) {}
@@ -247,7 +249,8 @@ fn a_delivered_request_waits_for_its_subscriber_over_both_drivers() {
     run_count(node.producer(&LOAD).unwrap().as_mut(), 1, 1).unwrap();
     let closed = run_closed(node.producer(&load).unwrap().as_mut(), SHORT).unwrap();
     assert!(closed.records > 0);
-    let (warm_up, length) = (Duration::ZERO, Duration::from_millis(50));
+    let warm_up = Duration::ZERO;
+    let length = Duration::from_millis(50);
     let paced = OpenLoop { rate: 1_000.0, warm_up, length, slices: 1, stalls: 1 };
     let open = run_open(node.producer(&load).unwrap().as_mut(), paced).unwrap();
     assert_eq!(open.sample.latencies.count(), 50);

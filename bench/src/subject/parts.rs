@@ -176,7 +176,8 @@ impl NodeUnderTest {
 
 impl Produce {
     fn measure(&self, length: Duration) -> Result<Sample> {
-        let (began, before) = (Instant::now(), self.subject.node.counters()?);
+        let began = Instant::now();
+        let before = self.subject.node.counters()?;
         let mut sample = self.subject.counted(|| match self.press {
             LoadMode::Window => {
                 let window = u64::from(self.load.in_flight);
@@ -201,10 +202,12 @@ impl Produce {
         let mut target = self.subject.node.producer(&self.load)?;
         let over = AtomicBool::new(false);
         // Stall times count from the end of the warm-up, so the server's events must too.
-        let (before, start) = (self.subject.node.counters()?, Instant::now() + load.warm_up);
+        let before = self.subject.node.counters()?;
+        let start = Instant::now() + load.warm_up;
         thread::scope(|scope| {
             let watching = scope.spawn(|| watch(self.subject.node.as_ref(), before, start, &over));
-            let (subject, over) = (self.neighbor.as_ref().unwrap_or(&self.subject), &over);
+            let subject = self.neighbor.as_ref().unwrap_or(&self.subject);
+            let over = &over;
             let storming = storm.map(|storm| scope.spawn(move || storm.run(subject, over)));
             let run = run_open(target.as_mut(), load);
             over.store(true, Ordering::Relaxed);

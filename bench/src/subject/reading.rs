@@ -43,7 +43,9 @@ impl NativeReader {
         let mut connections = shards.iter().map(|shard| dial(*shard)).collect::<Result<Vec<_>>>()?;
         for (handle, place) in places.iter().enumerate() {
             let at = shards.binary_search(&place.shard).expect("made of all places");
-            let (raft_group, handle, offset) = (place.raft_group, handle as u32, Offset(0));
+            let raft_group = place.raft_group;
+            let handle = handle as u32;
+            let offset = Offset(0);
             connections[at].call(&SubscribeRequest {
                 group: raft_group,
                 handle,

@@ -24,10 +24,12 @@ fn poll_once<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
 #[test]
 fn notify_one_wakes_in_the_order_of_waiting() {
     simulated(|backend| async move {
-        let (notify, order) = (Rc::new(Notify::new()), Rc::new(RefCell::new(Vec::new())));
+        let notify = Rc::new(Notify::new());
+        let order = Rc::new(RefCell::new(Vec::new()));
         let mut tasks = Vec::new();
         for n in 0..5 {
-            let (notify, order) = (Rc::clone(&notify), Rc::clone(&order));
+            let notify = Rc::clone(&notify);
+            let order = Rc::clone(&order);
             tasks.push(backend.spawn(async move {
                 notify.notified().await;
                 order.borrow_mut().push(n);
@@ -113,10 +115,12 @@ fn a_bounded_queue_keeps_order_and_makes_writers_wait() {
 #[test]
 fn several_readers_share_a_queue_without_losing_items() {
     simulated(|backend| async move {
-        let (queue, got) = (LocalQueue::unbounded(), Rc::new(RefCell::new(Vec::new())));
+        let queue = LocalQueue::unbounded();
+        let got = Rc::new(RefCell::new(Vec::new()));
         let readers: Vec<_> = (0..3)
             .map(|_| {
-                let (queue, got) = (queue.clone(), Rc::clone(&got));
+                let queue = queue.clone();
+                let got = Rc::clone(&got);
                 backend.spawn(async move {
                     while let Some(n) = queue.pop().await {
                         got.borrow_mut().push(n);
@@ -144,7 +148,8 @@ fn closing_wakes_readers_and_writers() {
     simulated(|backend| async move {
         let full = LocalQueue::bounded(1);
         full.try_push(1).unwrap();
-        let (writing, empty) = (full.clone(), LocalQueue::<u8>::unbounded());
+        let writing = full.clone();
+        let empty = LocalQueue::<u8>::unbounded();
         let reading = empty.clone();
         let writer = backend.spawn(async move { writing.push(2).await });
         let reader = backend.spawn(async move { reading.pop().await });
@@ -167,12 +172,15 @@ fn the_first_future_wins_a_tie() {
 #[test]
 fn a_semaphore_admits_in_arrival_order_and_survives_cancelled_waiters() {
     simulated(|backend| async move {
-        let (semaphore, admitted) = (Semaphore::new(3), Rc::new(RefCell::new(Vec::new())));
+        let semaphore = Semaphore::new(3);
+        let admitted = Rc::new(RefCell::new(Vec::new()));
         let running = Rc::new(std::cell::Cell::new(0));
         let mut tasks = Vec::new();
         for n in 0..60 {
-            let (task, semaphore) = (backend.clone(), semaphore.clone());
-            let (admitted, running) = (Rc::clone(&admitted), Rc::clone(&running));
+            let task = backend.clone();
+            let semaphore = semaphore.clone();
+            let admitted = Rc::clone(&admitted);
+            let running = Rc::clone(&running);
             tasks.push(backend.spawn(async move {
                 let limit = Duration::from_millis(if n % 3 == 0 { task.entropy() % 8 } else { 60_000 });
                 let Ok(_permit) = timeout(&task, limit, semaphore.acquire()).await else {

@@ -130,7 +130,8 @@ fn mains<M: Machine>(machine: &mut M, dir: PathBuf, progress: &Arc<Progress>) ->
     let (there_tx, there_rx) = machine.channel::<u64>(256);
     let (back_tx, back_rx) = machine.channel::<u64>(256);
     let (address_tx, address_rx) = machine.channel::<SocketAddr>(256);
-    let (near, far) = (Arc::clone(progress), Arc::clone(progress));
+    let near = Arc::clone(progress);
+    let far = Arc::clone(progress);
     let near_dir = dir.clone();
     let asking: Main<M::Backend> = Box::new(move |backend| {
         Box::pin(async move {
@@ -169,7 +170,9 @@ fn mains<M: Machine>(machine: &mut M, dir: PathBuf, progress: &Arc<Progress>) ->
 
 /// Aborts if any kind of work stalls. Runs longer if progress is slow.
 fn watch(progress: &Progress, time: Duration) {
-    let (start, mut last, mut moved) = (Instant::now(), [0; 3], [Instant::now(); 3]);
+    let start = Instant::now();
+    let mut last = [0; 3];
+    let mut moved = [Instant::now(); 3];
     while start.elapsed() < time || last.iter().any(|count| *count <= COUNT_MIN) {
         std::thread::sleep(Duration::from_millis(100));
         let now = progress.counts();

@@ -70,7 +70,9 @@ impl Reference {
     /// Decodes a payload; `None` if its sizes are inconsistent.
     pub(crate) fn decode(payload: &Bytes) -> Option<Reference> {
         let mut reader = Reader::new(payload.clone(), "a reference");
-        let (segment, position, bytes) = (reader.u64().ok()?, reader.u32().ok()?, reader.u32().ok()?);
+        let segment = reader.u64().ok()?;
+        let position = reader.u32().ok()?;
+        let bytes = reader.u32().ok()?;
         let location = BatchLocation { segment, position: position.into(), bytes: bytes.into() };
         let ends = payload.slice(LOCATION_BYTES..);
         let adds_up = location.referenced_bytes() > 0

@@ -75,8 +75,8 @@ impl IoScheduler {
             [self.allowed.replace(allowed), allowed].map(|bytes| bytes.max(BYTES_MIN).next_power_of_two());
         let device = self.device.borrow();
         self.backoff.on_write(&device, bytes, took, now);
-        let (shared, holds_until) =
-            (device.background_bytes_max.load(Relaxed), device.limit_holds_until.load(Relaxed));
+        let shared = device.background_bytes_max.load(Relaxed);
+        let holds_until = device.limit_holds_until.load(Relaxed);
         let applies = limit <= shared || own_before == shared || holds_until <= now.0;
         if applies && (limit != shared || holds_until < now.plus(LOWEST_LIMIT_HOLDS / 2).0) {
             device.background_bytes_max.store(limit, Relaxed);
@@ -119,7 +119,8 @@ impl IoScheduler {
         let _first = self.first.acquire(1).await;
         let limit = self.limit(backend.now());
         let turn = self.turn_now(bytes.min(limit));
-        let (mut ended, mut interval) = (turn.device.ended.load(Relaxed), POLL_INTERVAL_MIN);
+        let mut ended = turn.device.ended.load(Relaxed);
+        let mut interval = POLL_INTERVAL_MIN;
         while turn.end.saturating_sub(ended) > limit as u64 {
             let _ = timeout(backend, interval, self.ended.notified()).await;
             let before = std::mem::replace(&mut ended, turn.device.ended.load(Relaxed));
@@ -156,8 +157,10 @@ mod tests {
             (32 << 20, 300, 10_000, 512 << 10),
             (0, 300, 200, 4 << 20),
         ] {
-            let (device, now) = (Arc::default(), Mono(5));
-            let (writer, reader) = (on(&device, rate_min), on(&device, rate_min));
+            let device = Arc::default();
+            let now = Mono(5);
+            let writer = on(&device, rate_min);
+            let reader = on(&device, rate_min);
             (0..50).for_each(|_| writer.on_append(bytes, Duration::from_micros(took_us), now));
             assert_eq!([now, now.plus(ACKS_WAIT)].map(|at| reader.limit(at)), [limit, 4 << 20]);
         }
@@ -165,8 +168,11 @@ mod tests {
 
     #[test]
     fn a_bulk_producer_raises_the_limit_only_after_the_small_appends_of_another_shard() {
-        let (device, now, took) = (Arc::default(), Mono(5), Duration::from_micros(200));
-        let (small, bulk) = (on(&device, 1), on(&device, 1));
+        let device = Arc::default();
+        let now = Mono(5);
+        let took = Duration::from_micros(200);
+        let small = on(&device, 1);
+        let bulk = on(&device, 1);
         (0..50).for_each(|_| bulk.on_append(1 << 20, took, now));
         small.on_append(300, took, now);
         for (at, limit) in [(now, 128 << 10), (now.plus(LOWEST_LIMIT_HOLDS), 4 << 20)] {
@@ -178,9 +184,13 @@ mod tests {
     #[test]
     fn the_shards_of_a_device_share_one_budget_fairly_and_use_all_of_it() {
         let main = |backend: MemBackend| async move {
-            let (device, in_flight, began) = (Arc::default(), Rc::new(Cell::new(0)), backend.now());
+            let device = Arc::default();
+            let in_flight = Rc::new(Cell::new(0));
+            let began = backend.now();
             let readers = (0..16).map(|_| {
-                let (scheduler, clock, in_flight) = (on(&device, 0), backend.clone(), in_flight.clone());
+                let scheduler = on(&device, 0);
+                let clock = backend.clone();
+                let in_flight = in_flight.clone();
                 backend.spawn(async move {
                     for _ in 0..100 {
                         let _turn = scheduler.turn(&clock, 1 << 20).await;

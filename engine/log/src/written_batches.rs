@@ -43,7 +43,8 @@ impl WrittenBatches {
         }
         let [newer, older] = &mut self.generations;
         if self.newer_bytes > GENERATION_BYTES {
-            (*older, self.newer_bytes) = (std::mem::take(newer), 0);
+            *older = std::mem::take(newer);
+            self.newer_bytes = 0;
         }
         self.newer_bytes += len;
         let buffer = freeze();
@@ -107,7 +108,8 @@ mod tests {
 
     #[test]
     fn the_cache_shares_a_dense_write_and_counts_all_of_it() {
-        let (mut written, buffer) = (WrittenBatches::default(), Bytes::from(vec![1; 8192]));
+        let mut written = WrittenBatches::default();
+        let buffer = Bytes::from(vec![1; 8192]);
         written.add(8192, &[((GROUP, 1), 64..3564), ((GROUP, 2), 4000..7500)], || buffer.clone());
         let [first, second] = [1, 2].map(|index| commit(&mut written, index, 1, 3500));
         assert_eq!(second.bytes.as_ptr(), buffer[4000..].as_ptr());
@@ -116,7 +118,8 @@ mod tests {
 
     #[test]
     fn a_leader_pays_for_the_buffer_that_it_shares_with_followers_until_a_miss_makes_it_copy() {
-        let (follower, buffer) = (RaftGroupId(10), Bytes::from(vec![1; 16_384]));
+        let follower = RaftGroupId(10);
+        let buffer = Bytes::from(vec![1; 16_384]);
         let mut written = WrittenBatches { unread: [follower].into(), ..WrittenBatches::default() };
         for (is_shared, padding) in [(true, 12_384), (false, 0)] {
             written.add(16_384, &[((GROUP, 1), 0..4000), ((follower, 1), 4000..16_000)], || buffer.clone());
@@ -128,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_sparse_write_and_a_replaced_entry_are_not_shared() {
-        let (mut written, buffer) = (WrittenBatches::default(), Bytes::from(vec![1; 8192]));
+        let mut written = WrittenBatches::default();
+        let buffer = Bytes::from(vec![1; 8192]);
         written.add(8192, &[((GROUP, 1), 0..4200)], || buffer.clone());
         written.add(8192, &[((GROUP, 2), 0..8000)], || buffer.clone());
         let _cached = [commit(&mut written, 1, 1, 4200), commit(&mut written, 2, 2, 8000)];
@@ -137,8 +141,8 @@ mod tests {
 
     #[test]
     fn a_batch_that_never_commits_releases_its_buffer() {
-        let (mut written, buffers) =
-            (WrittenBatches::default(), [1, 2].map(|fill| Bytes::from(vec![fill; 1 << 20])));
+        let mut written = WrittenBatches::default();
+        let buffers = [1, 2].map(|fill| Bytes::from(vec![fill; 1 << 20]));
         for index in 0..20 {
             written.add(1 << 20, &[((GROUP, index), 0..1 << 20)], || buffers[usize::from(index > 0)].clone());
         }

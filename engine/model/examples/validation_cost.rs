@@ -51,8 +51,10 @@ fn main() -> Result<()> {
     for Case { codec, plain_bytes, batches, samples } in cases {
         let [off, on] = samples.map(quartiles);
         let show = |[low, median, high]: [f64; 3]| format!("{median:.1} ({low:.1}–{high:.1})");
-        let (ratio, rate) = (plain_bytes as f64 / batches[0].len() as f64, plain_bytes as f64 / on[1]);
-        let (size, name) = (plain_bytes / 1024, codec.name());
+        let ratio = plain_bytes as f64 / batches[0].len() as f64;
+        let rate = plain_bytes as f64 / on[1];
+        let size = plain_bytes / 1024;
+        let name = codec.name();
         println!("| {size} KiB | {name} | {ratio:.1} | {} | {} | {rate:.0} |", show(off), show(on));
     }
     Ok(())
@@ -74,7 +76,9 @@ fn json_batch(codec: Compression, plain_bytes: usize, seed: u64) -> Result<Bytes
     let mut random = seed;
     for index in 0.. {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let (user, item, status) = (random >> 44, random >> 30 & 0xfff, 200 + (random >> 20 & 3));
+        let user = random >> 44;
+        let item = random >> 30 & 0xfff;
+        let status = 200 + (random >> 20 & 3);
         let value = format!(
             r#"{{"time":{},"user":{user},"path":"/api/v1/items/{item}","status":{status},"agent":"Mozilla/5.0 (X11; Linux)","trace":"{random:016x}"}}"#,
             1_700_000_000_000 + index

@@ -54,7 +54,8 @@ pub fn mib(text: &str) -> Option<u64> {
 
 /// Parses a duration into milliseconds. A number without a unit is in milliseconds.
 pub fn millis(text: &str) -> Option<u64> {
-    let (mut rest, mut sum) = (text.trim(), 0_u64);
+    let mut rest = text.trim();
+    let mut sum = 0_u64;
     if let (number, "", "") = term(rest) {
         return scale(number, 1);
     }
@@ -64,7 +65,8 @@ pub fn millis(text: &str) -> Option<u64> {
             ["sec", "second", "min", "minute", "hour", "day", "week"].contains(&unit.trim_end_matches('s'));
         let unit = if is_word { &unit[..1] } else { unit };
         let (_, factor) = DURATIONS_MS.iter().find(|(name, _)| *name == unit)?;
-        (sum, rest) = (sum.checked_add(scale(number, *factor)?)?, after);
+        sum = sum.checked_add(scale(number, *factor)?)?;
+        rest = after;
     }
     Some(sum)
 }

@@ -69,7 +69,8 @@ impl<'a, B: IoBackend> CompactedCopy<'a, B> {
     /// Copies the new records, or all of them. Returns false, and changes nothing, if that could bring a deleted
     /// key back.
     async fn copy(&mut self, is_whole: bool) -> Result<bool> {
-        let (shard, log) = (self.shard, self.log);
+        let shard = self.shard;
+        let log = self.log;
         let segments = log.segments().expect("a partition has segments");
         let from = if is_whole { log.log_start() } else { log.high_watermark() };
         if from >= self.snapshot.next_offset {
@@ -77,7 +78,8 @@ impl<'a, B: IoBackend> CompactedCopy<'a, B> {
         }
         let roll = shard.machines.roll_limits(log.raft_group());
         let mut replacement = shard.log.begin_replacement(log, from, roll).await?;
-        let (mut next, mut staged) = (from, NOTHING_STAGED);
+        let mut next = from;
+        let mut staged = NOTHING_STAGED;
         let finished = finished_in(&self.snapshot)?;
         while next < self.snapshot.next_offset {
             let chunk = self.fetch(next).await?;
@@ -149,7 +151,8 @@ impl<'a, B: IoBackend> CompactedCopy<'a, B> {
         check_may_advance(&self.snapshot, &snapshot)?;
         let snapshot = with_consumption_of(&self.snapshot, snapshot)?;
         self.shard.log.follow_snapshot(self.log, &snapshot, self.log.high_watermark());
-        (self.order, self.snapshot) = (order_of(&snapshot)?, snapshot);
+        self.order = order_of(&snapshot)?;
+        self.snapshot = snapshot;
         Ok(())
     }
 

@@ -15,7 +15,8 @@ pub fn without_tiering(
     is_local_only: bool,
 ) -> Result<RaftGroupState> {
     let mut parts = partition_snapshot::split(&snapshot.machine)?;
-    let (state, topic) = (parts.tiered.take(), view.topic_by_id(snapshot.topic));
+    let state = parts.tiered.take();
+    let topic = view.topic_by_id(snapshot.topic);
     if topic.is_some_and(|topic| topic.settings.is_tiered())
         && state.unwrap_or_default().predates_loss(snapshot.start.term)
     {

@@ -61,7 +61,8 @@ impl<B: IoBackend> CatchUp<B> {
             return;
         }
         let next = {
-            let (incomplete, view) = (self.incomplete.borrow(), self.shard.view());
+            let incomplete = self.incomplete.borrow();
+            let view = self.shard.view();
             let round_robin =
                 incomplete.range((Bound::Excluded(last), Bound::Unbounded)).chain(incomplete.range(..=last));
             let fits = |raft_group: RaftGroupId| match lane {
@@ -172,7 +173,8 @@ impl<B: IoBackend> CatchUp<B> {
                     return Err(error);
                 }
                 Err(_) => {
-                    (failures, turn) = (failures + 1, turn + 1);
+                    failures = failures + 1;
+                    turn = turn + 1;
                     self.shard.backend.sleep(RETRY_INTERVAL).await;
                 }
             }
@@ -220,8 +222,9 @@ impl<B: IoBackend> CatchUp<B> {
         request: impl FnOnce(&dyn CatchUpSource, ShardAddress) -> ResponseFuture<T>,
     ) -> Result<T> {
         let unavailable = || Error::new(Code::NotReady, "no other replica responds");
-        let (mut others, sources, view) =
-            (partition.other_replicas(), self.sources.borrow().clone(), self.shard.view());
+        let mut others = partition.other_replicas();
+        let sources = self.sources.borrow().clone();
+        let view = self.shard.view();
         let reassignment =
             view.partition(partition.raft_group()).and_then(|(_, placed)| placed.reassignment.as_ref());
         others.sort_by_key(|place| {
@@ -262,8 +265,8 @@ impl<B: IoBackend> CatchUp<B> {
     /// This shard's share of the reassignment throttle set by Kafka's tools, in bytes per second.
     fn reassignment_rate(&self, raft_group: RaftGroupId) -> Option<u64> {
         let view = self.shard.view();
-        let (reassignment, own) =
-            (self.planned_reassignment(&view, raft_group)?, view.node(self.shard.node)?);
+        let reassignment = self.planned_reassignment(&view, raft_group)?;
+        let own = view.node(self.shard.node)?;
         let sources = reassignment.original.iter().filter_map(|(node, _)| view.node(*node));
         let rates = sources
             .map(|node| node.throttles[ThrottleSide::Leader as usize])

@@ -39,14 +39,16 @@ impl<B: IoBackend> Scrubber<B> {
     }
 
     async fn run(self: Rc<Self>) {
-        let (mut divisor, mut since) = (FIRST_PASS_DIVISOR, self.shard.backend.now());
+        let mut divisor = FIRST_PASS_DIVISOR;
+        let mut since = self.shard.backend.now();
         while !self.shard.is_closing() {
             self.shard.backend.sleep(RETRY_INTERVAL).await;
             let every = Duration::from_millis(self.shard.live().limits.scrub_interval_ms);
             if every.is_zero() || self.shard.backend.now().since(since) < every / divisor {
                 continue;
             }
-            (divisor, since) = (1, self.shard.backend.now());
+            divisor = 1;
+            since = self.shard.backend.now();
             // Skip sole replicas: corruption would make them read-only, and could not be repaired.
             let replicated = self.shard.partitions().into_iter().filter(|one| !is_sole_replica(&one.log));
             let mut ends: Vec<_> = replicated.map(|one| (one.raft_group(), one.high_watermark())).collect();
@@ -63,7 +65,9 @@ impl<B: IoBackend> Scrubber<B> {
 
     /// Reads a partition up to an offset, and returns the number of bytes read.
     async fn scrub(&self, raft_group: RaftGroupId, end: Offset) -> u64 {
-        let (mut next, mut tries, mut bytes) = (Offset(0), 0, 0);
+        let mut next = Offset(0);
+        let mut tries = 0;
+        let mut bytes = 0;
         let budget = ReadBudget::idle(BACKFILL_CHUNK_BYTES);
         while let Ok(from) =
             self.shard.partition(raft_group).map(|partition| partition.log.log_start().max(next))
@@ -75,7 +79,9 @@ impl<B: IoBackend> Scrubber<B> {
             let pause = match self.source.records_within(&budget, raft_group, (from, end)).await {
                 Ok(read) => {
                     let piece: u64 = read.runs.iter().map(|run| run.len() as u64).sum();
-                    (next, tries, bytes) = (read.end, 0, bytes + piece);
+                    next = read.end;
+                    tries = 0;
+                    bytes = bytes + piece;
                     Duration::from_micros(piece * 1_000_000 / SCRUB_BYTES_PER_SECOND)
                 }
                 Err(_) => {

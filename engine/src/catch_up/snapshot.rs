@@ -192,8 +192,8 @@ impl<B: IoBackend> CatchUp<B> {
         state: RaftGroupState,
     ) -> Result<()> {
         let RaftGroupState { log_start, next_offset, epochs, machine, .. } = state;
-        let (raft_group, snapshot) =
-            (log.raft_group(), SnapshotState { log_start, next_offset, epochs, machine });
+        let raft_group = log.raft_group();
+        let snapshot = SnapshotState { log_start, next_offset, epochs, machine };
         while let Err(error) = self
             .shard
             .log

@@ -150,7 +150,8 @@ impl<B: IoBackend> CompactedReplica<B> {
                 _ => (Failed, format!("{}; retrying", error.message)),
             }
         } else if let Some(bad) = &state.bad_batch {
-            let (offset, cause) = (bad.offset, &bad.error.message);
+            let offset = bad.offset;
+            let cause = &bad.error.message;
             let detail = format!(
                 "the batch at offset {offset} stays whole, and so do later tombstones ({cause}); trim the \
                  partition past it once its earlier keys are produced again"

@@ -100,7 +100,8 @@ pub(crate) struct Planner {
 impl Planner {
     /// Samples the end of the log and the finished passes. Call it before each decision.
     pub(crate) fn observe(&mut self, input: &PlanInput<'_>) {
-        let (settings, end) = (&input.settings, input.layout.end);
+        let settings = &input.settings;
+        let end = input.layout.end;
         let record = |times: &mut AppendTimes, offset, window_ms: Option<u64>| {
             times.record(input.mono, offset, Duration::from_millis(window_ms.unwrap_or(0)));
         };
@@ -127,7 +128,8 @@ impl Planner {
         let latest = input.orders.latest();
         let up_to = self.due_end(input, self.cleanable_end(input));
         let has_tombstones = |from: Offset| input.tombstones_end > from.max(input.layout.start);
-        let (mut horizon, mut needs_date) = (latest.horizon, false);
+        let mut horizon = latest.horizon;
+        let mut needs_date = false;
         if let Some(retention_ms) = input.settings.delete_retention_ms.filter(|_| has_tombstones(horizon)) {
             let expired = input
                 .aged_to(&self.finished_passes, retention_ms, |_, cutoff| input.orders.finished_by(cutoff));
@@ -153,7 +155,8 @@ impl Planner {
 
     /// The end of the pass that is due, if records up to `cleanable` may be cleaned.
     fn due_end(&self, input: &PlanInput<'_>, cleanable: Offset) -> Option<Offset> {
-        let (layout, from) = (input.layout, input.first_dirty());
+        let layout = input.layout;
+        let from = input.first_dirty();
         let is_overdue = |lag_ms| input.has_age(&self.lag_max, lag_ms, from, input.first_dirty_timestamp);
         if input.is_urgent || input.settings.lag_ms_max.is_some_and(is_overdue) {
             return (cleanable > from).then_some(cleanable);
@@ -169,7 +172,8 @@ impl Planner {
                 )
         });
         let end = open.map_or(layout.end, |open| open.base_offset).min(cleanable);
-        let (dirty, total) = (layout.bytes_in(from..end), layout.bytes_in(layout.start..end));
+        let dirty = layout.bytes_in(from..end);
+        let total = layout.bytes_in(layout.start..end);
         (dirty > 0 && input.settings.is_dirty_enough(dirty, total)).then_some(end)
     }
 }

@@ -68,7 +68,8 @@ impl Progress {
 
     /// Makes the next round start from what the segments record.
     pub(crate) fn retry(&mut self) {
-        (self.mapped_to, self.purged_to) = (Offset(0), Offset(0));
+        self.mapped_to = Offset(0);
+        self.purged_to = Offset(0);
     }
 
     /// An offset from which there is no tombstone up to `up_to`.

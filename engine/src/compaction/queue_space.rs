@@ -90,7 +90,8 @@ impl QueueSpace {
         segment_bytes: u64,
         now: Mono,
     ) -> Vec<Range<Offset>> {
-        let (is_thorough, step) = (now >= self.thorough_at, (pressure.bound / 4).max(1));
+        let is_thorough = now >= self.thorough_at;
+        let step = (pressure.bound / 4).max(1);
         let is_at_bound = all.iter().map(|one| one.bytes).sum::<u64>() >= pressure.bound;
         let is_urgent = is_thorough && (is_at_bound || pressure.is_disk_low);
         let is_selected = |one: &SegmentSpace| match is_thorough && is_at_bound {
@@ -106,7 +107,8 @@ impl QueueSpace {
         {
             return Vec::new();
         }
-        let (mut ranges, mut open) = (Vec::new(), None);
+        let mut ranges = Vec::new();
+        let mut open = None;
         for one in all {
             if !is_selected(one) && one.bytes >= SMALL_BYTES.min(segment_bytes / 4) {
                 open = None;

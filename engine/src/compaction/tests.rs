@@ -66,7 +66,8 @@ impl Leader {
     }
 
     fn append_unsealed(&mut self, offsets: u64, timestamp: i64) {
-        let (base_offset, time) = (self.layout.end, UnixMillis(timestamp));
+        let base_offset = self.layout.end;
+        let time = UnixMillis(timestamp);
         let bytes = 1_000 * offsets;
         self.layout.unsealed =
             Some(UnsealedInfo { base_offset, bytes, first_timestamp: time, max_timestamp: time });
@@ -212,7 +213,8 @@ fn a_replica_removes_tombstones_only_where_it_has_removed_their_values() {
 
 #[test]
 fn a_bad_batch_makes_no_pass_repeat_and_is_tried_again_with_the_next_order() {
-    let (mut progress, held) = (Progress::default(), cleaned_to(30));
+    let mut progress = Progress::default();
+    let held = cleaned_to(30);
     for (from, to) in [(30, 60), (60, 80)] {
         assert_eq!(progress.next_round(order(80, 0), &held), Some(round(from, 80, 0)));
         progress.finish_round(&round(from, to, 0), Offset(0), None);
@@ -223,7 +225,8 @@ fn a_bad_batch_makes_no_pass_repeat_and_is_tried_again_with_the_next_order() {
 
 #[test]
 fn a_replica_that_has_served_deleted_values_keeps_their_tombstones_for_the_retention() {
-    let (mut progress, retention) = (Progress::default(), Duration::from_nanos(100));
+    let mut progress = Progress::default();
+    let retention = Duration::from_nanos(100);
     progress.observe_serving(Some(Offset(30)), Mono(5), retention);
     let horizons = [104, 105].map(|now| {
         progress.observe_serving(None, Mono(now), retention);

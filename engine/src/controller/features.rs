@@ -34,7 +34,8 @@ impl<B: IoBackend> Controller<B> {
 
     /// Rejects features that a node does not support, or is not known to support.
     fn check_nodes_support<'a>(&self, nodes: impl Iterator<Item = &'a Node>, features: u64) -> Result<()> {
-        let (mut older, mut unreachable) = (Vec::new(), Vec::new());
+        let mut older = Vec::new();
+        let mut unreachable = Vec::new();
         for node in nodes.filter(|node| node.id != self.node && node.state != NodeState::Lost) {
             match self.features_of(node.id).filter(|_| !node.offline) {
                 Some(known) if features & !known == 0 => {}
@@ -132,7 +133,8 @@ impl<B: IoBackend> Controller<B> {
 
     /// Finalizes a feature by the rules of [`Controller::enable_reassignments`].
     pub(super) async fn finalize_despite_outage(&self, feature: Feature, replaces: bool) -> Result<()> {
-        let (features, view) = (feature.bit(), self.metadata.read(Metadata::view)?);
+        let features = feature.bit();
+        let view = self.metadata.read(Metadata::view)?;
         if view.features() & features == 0 {
             let is_exempt = |node: &Node| {
                 replaces || self.features_of(node.id).is_some_and(|known| known & features != 0)

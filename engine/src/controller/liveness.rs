@@ -26,7 +26,8 @@ impl<B: IoBackend> Controller<B> {
                 last_response.clear();
                 continue;
             }
-            let (now, view) = (shard.backend.now(), self.view());
+            let now = shard.backend.now();
+            let view = self.view();
             for (id, is_responding) in self.metadata.responsive() {
                 let last = last_response.entry(id).or_insert(now);
                 if is_responding {

@@ -29,7 +29,8 @@ impl<B: IoBackend> Controller<B> {
     /// # Errors
     /// As [`Controller::enable_feature`] and [`Controller::commit`].
     pub async fn change_shards(&self, change: ShardsChange) -> Result<()> {
-        let (rebalances, command) = (change.rebalances, Command::Shards(change));
+        let rebalances = change.rebalances;
+        let command = Command::Shards(change);
         if self.metadata.read(|metadata| metadata.validate(&command))?? == Outcome::Unchanged {
             return Ok(());
         }

@@ -69,7 +69,8 @@ impl<B: IoBackend> Controller<B> {
         replicas: i16,
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Command> {
-        let (shard, name) = (self.shard(), TopicName::new(name)?);
+        let shard = self.shard();
+        let name = TopicName::new(name)?;
         let replicas = self.view().factor_or_default(replicas, shard.limits.default_replicas);
         let settings = normalize(&name, TopicSettings::default().altered(pairs)?)?;
         Ok(Command::CreateTopic(CreateTopic {

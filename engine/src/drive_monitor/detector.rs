@@ -83,7 +83,8 @@ impl Detector {
     }
 
     pub(super) fn end_window(&mut self, writes: WriteTimes) {
-        let (led, followed) = (std::mem::take(&mut self.led), std::mem::take(&mut self.followed));
+        let led = std::mem::take(&mut self.led);
+        let followed = std::mem::take(&mut self.followed);
         // A follower's samples are coarser, and do not show whether the others pause too. They must not hide a leader's.
         let Window { samples, lagging, sum, lag_max } = match led.samples {
             0 if self.is_following || 2 * followed.lagging > followed.samples => {
@@ -99,7 +100,8 @@ impl Detector {
             let is_good = writes.total < writes.count * limit && writes.longest < peers + pause;
             self.windows = if is_good { self.windows + 1 } else { self.windows.saturating_sub(SETBACK) };
             if self.windows >= RECOVERY_WINDOWS << self.recoveries {
-                (self.evidence, self.windows) = (None, 0);
+                self.evidence = None;
+                self.windows = 0;
                 self.recoveries = DOUBLINGS_MAX.min(self.recoveries + 1);
             }
             return;
@@ -163,7 +165,9 @@ mod tests {
 
     #[test]
     fn recovery_needs_fast_writes_and_more_of_them_after_a_relapse() {
-        let (detector, slow, fast) = (&mut detector(3), &[(5_000, 200)], &[(100, 200)]);
+        let detector = &mut detector(3);
+        let slow = &[(5_000, 200)];
+        let fast = &[(100, 200)];
         for windows in [20, 40, 80] {
             assert!(changes_after(detector, slow).is_some());
             assert_eq!(changes_after(detector, slow).or(changes_after(detector, &[])), None);

@@ -118,8 +118,10 @@ impl<B: IoBackend> GroupCoordinator<B> {
     /// # Errors
     /// This node is not the leader, or stops being it.
     pub async fn confirm_leadership(&self) -> Result<()> {
-        let (shard, offsets) = (self.shard(), &self.offsets);
-        let (term, (last, _)) = (offsets.check_serving()?, offsets.last_and_applied());
+        let shard = self.shard();
+        let offsets = &self.offsets;
+        let term = offsets.check_serving()?;
+        let (last, _) = offsets.last_and_applied();
         if is_sole_replica(&offsets.log) {
             return Ok(());
         }

@@ -91,7 +91,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
         if !(is_known || request.is_native || self.groups.borrow().has(&request.group)) {
             // Mark the group of standalone consumers as expirable: without a generation it would count as a
             // native subscription, which never expires.
-            let (group, generation) = (subscription.clone(), Generation::without_members(now.wall));
+            let group = subscription.clone();
+            let generation = Generation::without_members(now.wall);
             let set = SetGeneration { group, bounds: self.bounds(), generation };
             drop(self.propose(&Command::SetGeneration(set)));
         }
@@ -104,7 +105,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
         let subscription = SubscriptionName::of_group(&commit.group)?;
         let is_known = self.offsets.with(|offsets| offsets.subscription(&commit.group).is_some());
         // The member is fenced as if it committed in the cleared partitions too.
-        let (committed, mut by_topic) = (commit.offsets.len(), BTreeMap::<_, Vec<_>>::new());
+        let committed = commit.offsets.len();
+        let mut by_topic = BTreeMap::<_, Vec<_>>::new();
         for (topic, partition) in cleared {
             by_topic.entry(topic).or_default().push(partition);
             commit.offsets.push(Entry {
@@ -143,7 +145,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
             let mut response = self.groups.borrow().check_delete_offsets(&request.group, names)?.remove(0);
             // In the command, an empty partition list means all partitions.
             if response.is_ok() && is_known && !topic.partitions.is_empty() {
-                let (subscription, partitions) = (name.clone(), topic.partitions);
+                let subscription = name.clone();
+                let partitions = topic.partitions;
                 let reset = Command::Reset { subscription, topic: topic.topic, partitions };
                 response = self.commit(&reset).await.map(|_| ());
             }

@@ -115,7 +115,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
         let mut listed: BTreeSet<_> = found.iter().map(|one| (one.topic, one.partition)).collect();
         for (topic, partition) in wanted.into_iter().filter(|(topic, _)| *topic == queue.id) {
             if listed.insert((topic, partition)) {
-                let (offset, time) = (Offset(0), UnixMillis(0));
+                let offset = Offset(0);
+                let time = UnixMillis(0);
                 let committed = OffsetAndMetadata { offset, leader_epoch: -1, metadata: "".into(), time };
                 found.push(CommittedOffset { topic, partition, committed });
             }

@@ -74,8 +74,10 @@ impl<B: IoBackend> GroupCoordinator<B> {
             }
             stored => stored.unwrap_or_default(),
         };
-        let (shard, mut members) = (self.shard(), self.shares.members.borrow_mut());
-        let (now, settings) = (shard.backend.now(), Settings::of(&shard.limits));
+        let shard = self.shard();
+        let mut members = self.shares.members.borrow_mut();
+        let now = shard.backend.now();
+        let settings = Settings::of(&shard.limits);
         let response = members.heartbeat(now, &request, &stored, &shard.view(), &settings);
         events::log(members.take_events());
         response
@@ -101,7 +103,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
         }
         // Deleted topics are dropped with the next change. If this drops a topic that this node has not
         // applied yet, its consumers report it again.
-        let (view, old) = (self.shard().view(), before.map(|group| group.topics).unwrap_or_default());
+        let view = self.shard().view();
+        let old = before.map(|group| group.topics).unwrap_or_default();
         after.topics.retain(|topic| view.topic_by_id(*topic).is_some() || old.binary_search(topic).is_err());
         let generation = after.generation(self.now().wall);
         let set = SetGeneration { group, bounds: self.bounds(), generation };

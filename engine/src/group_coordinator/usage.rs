@@ -44,8 +44,9 @@ impl Rejections {
 impl<B: IoBackend> GroupCoordinator<B> {
     /// The use of each limit; 0 unless this node is the coordinator, since only its limits apply.
     pub fn limit_usage(&self) -> [LimitUsage; 4] {
-        let (bounds, id_bounds, is_serving) =
-            (self.bounds(), self.transaction_bounds(), self.offsets.is_serving());
+        let bounds = self.bounds();
+        let id_bounds = self.transaction_bounds();
+        let is_serving = self.offsets.is_serving();
         let usage = |name, used: u64, max: u64| LimitUsage {
             name,
             used: if is_serving { used } else { 0 },

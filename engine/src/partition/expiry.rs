@@ -37,7 +37,8 @@ impl<B: IoBackend> StateExpiry<B> {
     }
 
     async fn pass(&self) {
-        let (partitions, limit) = (self.shard.partitions(), self.shard.limits.producers_per_shard_max);
+        let partitions = self.shard.partitions();
+        let limit = self.shard.limits.producers_per_shard_max;
         let mut counts = Vec::new();
         self.scan(&partitions, |partition| {
             self.expire(partition);
@@ -86,7 +87,8 @@ impl<B: IoBackend> StateExpiry<B> {
     }
 
     async fn scan(&self, partitions: &[Rc<Partition<B>>], mut visit: impl FnMut(&Partition<B>)) {
-        let (mut pacer, mut work) = (ScanPacer::new(&self.shard.backend), 0);
+        let mut pacer = ScanPacer::new(&self.shard.backend);
+        let mut work = 0;
         for partition in partitions {
             work += 1 + partition.producer_count();
             visit(partition);
@@ -107,7 +109,8 @@ impl<B: IoBackend> Partition<B> {
     /// Forgets idle producers until `keep` are left, first those whose transaction has ended.
     fn forget_producers(&self, idle_if_ended: Duration, idle: Duration, keep: usize) {
         // A batch may have come just before the clock advanced.
-        let (mut producers, margin) = (self.producers.borrow_mut(), Duration::from_secs(PASS_SECONDS.into()));
+        let mut producers = self.producers.borrow_mut();
+        let margin = Duration::from_secs(PASS_SECONDS.into());
         let mut transactional = 0;
         if let Some(transactions) = self.transactions.borrow().committed() {
             let is_transactional = |id| transactions.has_any_ended(id) || transactions.of(id).is_some();

@@ -45,7 +45,8 @@ fn is_impaired(driver: &Driver, id: ReplicaId) -> bool {
 impl<B: IoBackend> Partition<B> {
     /// Whether this leader may send consumers to the follower on a node.
     pub fn may_redirect_to(&self, node: NodeId) -> bool {
-        let (driver, replicas) = (self.driver.borrow(), self.replicas.borrow());
+        let driver = self.driver.borrow();
+        let replicas = self.replicas.borrow();
         driver
             .as_ref()
             .is_none_or(|driver| !replicas.iter().any(|one| one.node == node && is_impaired(driver, one.id)))

@@ -61,7 +61,8 @@ pub fn essential_nodes<B: IoBackend>(partition: &Partition<B>, node: NodeId) -> 
     let driver = partition.driver.borrow();
     let Some(driver) = driver.as_ref() else { return Vec::new() };
     let node_of = |id| partition.location_of(id).map_or(node, |place| place.0);
-    let (storing, voters) = (|| driver.members().in_sync(), &driver.conf().voters);
+    let storing = || driver.members().in_sync();
+    let voters = &driver.conf().voters;
     let is_essential = |lost: &NodeId| {
         let left = storing().filter(|id| voters.contains(id) && node_of(*id) != *lost).count();
         2 * left <= voters.len() || partition.nodes_among(storing()) == partition.min_insync()

@@ -30,7 +30,8 @@ impl IndexAccount {
     }
 
     pub(super) fn allowance(&self) -> IndexAllowance {
-        let (limit, used) = (self.budget.limit, self.budget.used.get());
+        let limit = self.budget.limit;
+        let used = self.budget.used.get();
         IndexAllowance {
             bytes: limit.saturating_sub(used - self.bytes).max(INDEX_BYTES_MIN),
             has_spare: used < limit / 2,

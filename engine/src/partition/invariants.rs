@@ -10,7 +10,9 @@ impl<B: IoBackend> Partition<B> {
         if !cfg!(debug_assertions) || self.corruption().is_some() {
             return;
         }
-        let (start, stable, end) = (self.log_start(), self.last_stable_offset(), self.high_watermark());
+        let start = self.log_start();
+        let stable = self.last_stable_offset();
+        let end = self.high_watermark();
         let check = |holds: bool, invariant: &str| {
             assert!(
                 holds,

@@ -18,7 +18,8 @@ impl<B: IoBackend> Partition<B> {
     /// `min.insync.replicas`, capped as in Kafka at the assigned replicas, whether they vote or not and are
     /// online or not.
     pub(super) fn min_insync(&self) -> usize {
-        let (configured, replicas) = (self.settings.borrow().replicas_min(), self.replicas.borrow());
+        let configured = self.settings.borrow().replicas_min();
+        let replicas = self.replicas.borrow();
         match configured <= 1 || replicas.is_empty() {
             true => configured,
             false => configured.min(self.nodes_among(replicas.iter().map(|replica| replica.id))),
@@ -64,7 +65,8 @@ impl<B: IoBackend> Partition<B> {
     /// has become too small.
     pub(super) fn release_held(&self) {
         self.waiters.release(|index| {
-            let (driver, wanted) = (self.driver.borrow(), self.min_insync());
+            let driver = self.driver.borrow();
+            let wanted = self.min_insync();
             let driver = driver.as_ref()?;
             if self.nodes_among(driver.members().holding(index)) >= wanted {
                 return Some(Ok(()));

@@ -112,7 +112,8 @@ impl<B: IoBackend> Partition<B> {
     /// # Errors
     /// [`Code::LimitReached`] if there are too many share groups, or the errors of a produce.
     pub(crate) fn propose_share(&self, name: &str, command: &Command) -> Result<Receiver<Result<()>>> {
-        let (shares, mut changing) = (self.shares.ledgers.borrow(), self.shares.changing.borrow_mut());
+        let shares = self.shares.ledgers.borrow();
+        let mut changing = self.shares.changing.borrow_mut();
         let readers =
             shares.iter().filter(|(_, ledger)| !ledger.deletes_acknowledged()).map(|(name, _)| name);
         let others = readers.chain(changing.iter().map(|name| &**name)).filter(|other| *other != name);

@@ -136,7 +136,8 @@ impl<B: IoBackend> Partition<B> {
         if !producers.is_empty() {
             producers.snapshot(&mut out);
         }
-        let (orders, transactions) = (self.orders.borrow(), self.transactions.borrow());
+        let orders = self.orders.borrow();
+        let transactions = self.transactions.borrow();
         partition_snapshot::join(
             out.freeze(),
             &self.shares.ledgers.borrow(),

@@ -8,8 +8,10 @@ use flumen_model::{Code, Error, Result, UnixMillis};
 /// sent as milliseconds would keep a segment forever. Records without a timestamp pass.
 pub(super) fn check(times: Times, now: UnixMillis, settings: &TopicSettings) -> Result<()> {
     let is_over = |ms: i64, ms_max: u64| u64::try_from(ms).is_ok_and(|ms| ms > ms_max);
-    let (ahead, behind) = (times.newest.0.saturating_sub(now.0), now.0.saturating_sub(times.oldest.0));
-    let (after_max, before_max) = (settings.timestamp_after_ms_max(), settings.timestamp_before_ms_max());
+    let ahead = times.newest.0.saturating_sub(now.0);
+    let behind = now.0.saturating_sub(times.oldest.0);
+    let after_max = settings.timestamp_after_ms_max();
+    let before_max = settings.timestamp_before_ms_max();
     let message = if is_over(ahead, after_max) {
         format!(
             "a record's timestamp {} is {ahead} ms ahead of the node's clock, and \

@@ -239,7 +239,8 @@ impl<B: IoBackend> Partition<B> {
         now: UnixMillis,
     ) -> Result<Receiver<Result<()>>> {
         let term = self.check_writable(None)?;
-        let (mut state, mut driver) = (self.transactions.borrow_mut(), self.driver.borrow_mut());
+        let mut state = self.transactions.borrow_mut();
+        let mut driver = self.driver.borrow_mut();
         let driver =
             driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(|| self.no_leader_yet())?;
         let leader = state.leader();
@@ -254,8 +255,8 @@ impl<B: IoBackend> Partition<B> {
             leader.proposed.apply(command);
             return Ok(self.await_entry((index, term)));
         };
-        let (mut bytes, offset) =
-            (marker(producer, decision, open.first_offset, now), self.next_base_offset(term));
+        let mut bytes = marker(producer, decision, open.first_offset, now);
+        let offset = self.next_base_offset(term);
         batch::assign(&mut bytes, offset, term.0);
         let index = self.propose_batch(driver, bytes.freeze(), offset..offset.plus(1))?;
         leader.proposed.close(producer.id);

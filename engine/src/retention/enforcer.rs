@@ -134,7 +134,8 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         if !self.shard.has_view() {
             return;
         }
-        let (mut before, mut pass) = (self.replicas.take(), Pass::default());
+        let mut before = self.replicas.take();
+        let mut pass = Pass::default();
         for slice in self.shard.partitions().chunks(SLICE) {
             for partition in slice {
                 self.shard.revisit(partition);
@@ -152,8 +153,10 @@ impl<B: IoBackend> RetentionEnforcer<B> {
     }
 
     async fn retain(&self, partition: &Rc<Partition<B>>, state: &mut ReplicaState, pass: &mut Pass) {
-        let (policy, view) = (self.shard.time.policy.borrow().clone(), self.shard.view());
-        let (mono, local) = (self.shard.backend.now(), UnixMillis(self.shard.backend.wall_ms()));
+        let policy = self.shard.time.policy.borrow().clone();
+        let view = self.shard.view();
+        let mono = self.shard.backend.now();
+        let local = UnixMillis(self.shard.backend.wall_ms());
         // Followers sample too, so that a failover does not restart the grace period.
         let window = Duration::from_millis(self.shard.time.retention_grace_ms());
         state.appends.record(mono, partition.high_watermark(), window);
@@ -275,7 +278,8 @@ impl<B: IoBackend> RetentionEnforcer<B> {
     }
 
     fn warn_of_lowered_defaults(&self, lowered: &BTreeMap<TopicId, (u64, Retention)>) {
-        let (policy, view) = (self.shard.time.policy.borrow(), self.shard.view());
+        let policy = self.shard.time.policy.borrow();
+        let view = self.shard.view();
         let mut warned = self.warned.borrow_mut();
         let Some(until) = policy.holds.iter().map(|hold| hold.until).min() else { return warned.clear() };
         let minutes = (until.0 - self.shard.time.timestamp().0).max(0) / 60_000;

@@ -32,8 +32,9 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         if ahead_ms <= FUTURE_TIMESTAMP_MS {
             return;
         }
-        let (now, warned_at, view) =
-            (self.shard.backend.now(), &self.future_timestamp_warned_at, self.shard.view());
+        let now = self.shard.backend.now();
+        let warned_at = &self.future_timestamp_warned_at;
+        let view = self.shard.view();
         if warned_at.get().is_some_and(|at| now.since(at) < WARN_EVERY) {
             return;
         }

@@ -188,7 +188,8 @@ fn a_node_that_joins_during_a_hold_keeps_the_held_records_too() {
 
 #[test]
 fn append_times_never_make_a_record_older_than_it_is() {
-    let (window, mut times) = (Duration::from_secs(3200), AppendTimes::default());
+    let window = Duration::from_secs(3200);
+    let mut times = AppendTimes::default();
     let at = |second: u64| Mono::default().plus(Duration::from_secs(second));
     // One record a second.
     for second in (5..10_000).step_by(5) {

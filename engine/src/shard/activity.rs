@@ -58,8 +58,8 @@ impl<B: IoBackend> Shard<B> {
 
     #[cold]
     fn create_counters(&self, partition: RaftGroupId) -> Option<Rc<TopicCounters>> {
-        let (topic, mut by_topic) =
-            (self.view.borrow().partition_ref(partition)?.topic, self.activity.by_topic.borrow_mut());
+        let topic = self.view.borrow().partition_ref(partition)?.topic;
+        let mut by_topic = self.activity.by_topic.borrow_mut();
         let counters = by_topic
             .entry(topic)
             .or_insert_with(|| Rc::new(TopicCounters { topic, traffic: RefCell::default() }));
@@ -104,7 +104,9 @@ impl<B: IoBackend> Shard<B> {
 
     /// The shard's load.
     pub fn activity(&self) -> ShardActivity {
-        let (state, trend, view) = (&self.activity, self.activity.disk.borrow(), self.view.borrow());
+        let state = &self.activity;
+        let trend = self.activity.disk.borrow();
+        let view = self.view.borrow();
         let full_in_seconds =
             if self.log.is_full() { Some(0) } else { trend.seconds_until(self.limits.disk_refuse_bytes) };
         let effective = |setting: &LiveSetting| {
@@ -139,8 +141,10 @@ impl<B: IoBackend> Shard<B> {
 
     /// The topics with a replica or traffic here, by name. Shard 0 lists all topics.
     pub async fn topic_activity(self: &Rc<Self>) -> Vec<TopicActivity> {
-        let (depths, view, mut topics, mut visited) =
-            (self.jobs.shares.queue_depths().await, self.view(), Vec::new(), 0);
+        let depths = self.jobs.shares.queue_depths().await;
+        let view = self.view();
+        let mut topics = Vec::new();
+        let mut visited = 0;
         let mut pacer = ScanPacer::new(&self.backend);
         for topic in view.topics() {
             let mut sum = TopicActivity::default();

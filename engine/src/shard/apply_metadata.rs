@@ -83,7 +83,9 @@ impl<B: IoBackend> Shard<B> {
             return Ok(());
         }
         // Visit only changed topics, or creating many topics would take quadratic time.
-        let (before, mut wanted, mut fresh) = (self.view(), BTreeSet::new(), Vec::new());
+        let before = self.view();
+        let mut wanted = BTreeSet::new();
+        let mut fresh = Vec::new();
         view.topics_changed_from(&before).for_each(|topic| self.apply_topic(topic, &mut wanted, &mut fresh));
         let mut gone = match self.has_view.get() {
             true => {
@@ -142,12 +144,15 @@ impl<B: IoBackend> Shard<B> {
             let Some(replica) = partition.at((self.node, self.id)) else {
                 continue;
             };
-            let (raft_group, number, replica) = (partition.raft_group, partition.number, replica.id);
+            let raft_group = partition.raft_group;
+            let number = partition.number;
+            let replica = replica.id;
             wanted.insert(raft_group);
             if self.unknown_partitions.borrow().contains(&raft_group) {
                 continue;
             }
-            let (settings, replicas) = (settings.clone(), partition.replicas.clone());
+            let settings = settings.clone();
+            let replicas = partition.replicas.clone();
             let is_initial = partition.initial_replicas.ids().any(|first| first == replica);
             let is_first = is_initial && partition.leader_epoch_base == 0;
             match self.partitions.borrow().get(&raft_group) {
@@ -244,7 +249,8 @@ impl<B: IoBackend> Shard<B> {
                     self.progress.notified().await;
                     continue;
                 }
-                let (led, left) = (is_led_elsewhere(partition), until.since(self.backend.now()));
+                let led = is_led_elsewhere(partition);
+                let left = until.since(self.backend.now());
                 // A newer view may have deleted the partition, which would then never get a leader.
                 let has_newer_view =
                     self.metadata_inbox.borrow().as_ref().is_some_and(|inbox| !inbox.is_empty());

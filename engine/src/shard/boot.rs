@@ -307,7 +307,8 @@ impl<B: IoBackend> Shard<B> {
                 (raft_group.log, driver)
             }
             None if let Some(lost) = self.orphan_frames.lost(id, own, true) => {
-                let (topic, number) = (TopicId::INTERNAL, PartitionNumber(id.0 as u32));
+                let topic = TopicId::INTERNAL;
+                let number = PartitionNumber(id.0 as u32);
                 (self.log.create_lost_raft_group(id, topic, number, own, point.clone(), lost), None)
             }
             None => {

@@ -127,7 +127,8 @@ impl<B: IoBackend> Shard<B> {
             self.liveness.record_exit(node);
             self.wake_all();
         }
-        let (now, view) = (self.now_ticks(), self.view());
+        let now = self.now_ticks();
+        let view = self.view();
         let ranking = Ranking::of(&view);
         let mut timers = self.clock.timers.take();
         for one in &mut timers {
@@ -153,7 +154,8 @@ impl<B: IoBackend> Shard<B> {
         if self.liveness.expire(self.now_ticks()) {
             self.wake_all();
         }
-        let (heard_at, confirmed_at) = (ticks_of(contact.heard_at), contact.confirmed_at.map(ticks_of));
+        let heard_at = ticks_of(contact.heard_at);
+        let confirmed_at = contact.confirmed_at.map(ticks_of);
         self.liveness.record_node(node, heard_at, confirmed_at, self.now_ticks());
     }
 
@@ -316,7 +318,8 @@ impl<B: IoBackend> Shard<B> {
         let candidacy = self.candidacy(replica, now_ticks - timer.led_at);
         timer.count_missed_ticks(replica, now_ticks);
         let ticks = (now_ticks - timer.ticked_at).clamp(1, BATCH_TICKS);
-        (timer.next_at, timer.ticked_at) = (next_batch(now_ticks), now_ticks);
+        timer.next_at = next_batch(now_ticks);
+        timer.ticked_at = now_ticks;
         let mut leads = false;
         if let Some(driver) = replica.driver().borrow_mut().as_mut() {
             driver.hints_mut().set_slow(self.drive.is_slow());

@@ -64,11 +64,13 @@ impl<'a, B: IoBackend> CommittedRecords<'a, B> {
     /// # Errors
     /// As [`Shard::read`]; [`Code::Busy`] while an earlier search is running.
     pub async fn end(&self) -> Result<Offset> {
-        let (high_watermark, scans) = (self.partition.readable_end()?, &self.partition.scans);
+        let high_watermark = self.partition.readable_end()?;
+        let scans = &self.partition.scans;
         if !self.partition.has_transactions() {
             return Ok(high_watermark);
         }
-        let ((known, searched_to), stable) = (scans.records_end.get(), self.partition.last_stable_offset());
+        let (known, searched_to) = scans.records_end.get();
+        let stable = self.partition.last_stable_offset();
         if searched_to == stable {
             return Ok(known);
         }
@@ -76,7 +78,8 @@ impl<'a, B: IoBackend> CommittedRecords<'a, B> {
             return Err(self.partition.error(Code::Busy, "the search for the last record is running; retry"));
         }
         // A separate task, so that a long search keeps its result after the caller's timeout.
-        let (shard, partition) = (self.shard.clone(), self.partition.clone());
+        let shard = self.shard.clone();
+        let partition = self.partition.clone();
         let search = self.shard.backend.spawn(async move {
             let offsets = searched_to.max(partition.log_start())..stable;
             let found = CommittedRecords::of(&shard, &partition).end_within(offsets).await;
@@ -90,20 +93,24 @@ impl<'a, B: IoBackend> CommittedRecords<'a, B> {
 
     /// Searches backwards, in ranges of doubling length.
     async fn end_within(&self, mut offsets: Range<Offset>) -> Result<Option<Offset>> {
-        let (mut length, mut end) = (2_u64, None);
+        let mut length = 2_u64;
+        let mut end = None;
         while end.is_none() && !offsets.is_empty() {
             let start = Offset(offsets.end.0.saturating_sub(length)).max(offsets.start);
-            let (mut from, mut bytes_max) = (start, FIRST_READ_BYTES);
+            let mut from = start;
+            let mut bytes_max = FIRST_READ_BYTES;
             while from < offsets.end {
                 let runs = self.read(from, bytes_max).await?;
-                (from, bytes_max) = (offsets.end, READ_BYTES);
+                from = offsets.end;
+                bytes_max = READ_BYTES;
                 for batch in runs.iter().flat_map(|run| Batches::new(run)) {
                     from = batch.next_offset();
                     end = if batch.is_control() { end } else { Some(from) };
                 }
                 self.shard.backend.yield_now().await;
             }
-            (offsets.end, length) = (start, length.saturating_mul(2));
+            offsets.end = start;
+            length = length.saturating_mul(2);
         }
         Ok(end)
     }

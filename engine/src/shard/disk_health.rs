@@ -92,7 +92,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// Call this on every tick.
     pub(super) fn check_disk(&self) {
-        let (now, hung_at) = (self.backend.now(), &self.disk_health.hung_at);
+        let now = self.backend.now();
+        let hung_at = &self.disk_health.hung_at;
         let writing_for = self.log.writing_for();
         let hangs = writing_for > HANGS_AFTER;
         if self.disk_health.is_slow(now, writing_for) || hangs {

@@ -63,7 +63,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// A failed check is harmless; the next one may succeed.
     async fn watch_space(&self) {
-        let (mut is_failing, mut next_stall_log) = (false, self.backend.now());
+        let mut is_failing = false;
+        let mut next_stall_log = self.backend.now();
         while !self.closing.get() && !self.drive_state.has_failed {
             let seen = self.log.check_disk_space().await;
             seen.iter().for_each(|free| self.record_free_space(*free));
@@ -136,7 +137,9 @@ impl<B: IoBackend> Shard<B> {
     /// Repeats the cleanup for a partition whose files the journal refers to, once a checkpoint at this index
     /// has released them.
     fn clean_up_after_checkpoint(&self, raft_group: &Rc<RaftGroupLog<B>>, index: u64) {
-        let (backend, log, raft_group) = (self.backend.clone(), self.log.clone(), raft_group.clone());
+        let backend = self.backend.clone();
+        let log = self.log.clone();
+        let raft_group = raft_group.clone();
         drop(self.backend.spawn(async move {
             let segments = raft_group.segments().expect("the journal refers only to records");
             if log.checkpointed_up_to(&raft_group, index).await

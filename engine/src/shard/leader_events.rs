@@ -66,11 +66,14 @@ impl<B: IoBackend> Shard<B> {
     ) {
         let Some(change) = Change::between(replica.log().state().replica, old, new) else { return };
         let cause = replica.driver().borrow().as_ref().map(Driver::leader_change_cause).unwrap_or_default();
-        let (name, severity) = (replica.name(), change.severity(cause));
+        let name = replica.name();
+        let severity = change.severity(cause);
         if matches!((change, severity), (Change::Elected, Some(_))) {
             self.activity.elections.update(|count| count + 1);
         }
-        let (cause, leader, leader_epoch) = (cause.as_str(), leader.map(|node| node.0), term.0);
+        let cause = cause.as_str();
+        let leader = leader.map(|node| node.0);
+        let leader_epoch = term.0;
         let role = match name.raft_group() {
             _ if is_sole_replica(replica.log()) => None,
             RaftGroupId::METADATA => Some("controller"),

@@ -46,7 +46,8 @@ impl<B: IoBackend> Shard<B> {
     /// Handles corrupt stored records that other replicas have. Another replica takes over, and this one does
     /// not campaign until it is repaired, unless the partition stays leaderless for long.
     pub(super) fn fail_over_corrupt_replica(&self, partition: &Partition<B>, found: &CorruptSegment) {
-        let (raft_group, corruption) = (partition.raft_group(), &found.corruption);
+        let raft_group = partition.raft_group();
+        let corruption = &found.corruption;
         log_partition!(error, partition.name(), from = found.from.0, file = %corruption.file.display(), position = corruption.position,
             what = corruption.what, "stored records are corrupt; other replicas serve them while this one is repaired");
         partition.log.segments().expect("records are stored in segments").mark_for_rewrite(found);

@@ -130,7 +130,8 @@ impl PeerLiveness {
     /// Expires silent nodes and shards and lapsed sentinels. Returns whether a quiesced Raft group may rely on one,
     /// or has left out a node that is back.
     pub(super) fn expire(&self, now_ticks: u64) -> bool {
-        let (mut last_seen, mut sentinels) = (self.last_seen.borrow_mut(), self.sentinels.borrow_mut());
+        let mut last_seen = self.last_seen.borrow_mut();
+        let mut sentinels = self.sentinels.borrow_mut();
         let all = sentinels.len();
         sentinels.retain(|_, (_, at)| now_ticks.saturating_sub(*at) <= SENTINEL_TIMEOUT_TICKS);
         let mut has_lapsed = sentinels.len() < all;
@@ -195,7 +196,9 @@ mod tests {
 
     #[test]
     fn a_raft_group_stays_the_sentinel_until_it_is_no_longer_seen_awake() {
-        let (liveness, first, second) = (PeerLiveness::default(), RaftGroupId(70), RaftGroupId(71));
+        let liveness = PeerLiveness::default();
+        let first = RaftGroupId(70);
+        let second = RaftGroupId(71);
         liveness.claim_sentinel(THERE, first, 100);
         liveness.claim_sentinel(THERE, second, 101);
         assert!(

@@ -129,7 +129,8 @@ impl<B: IoBackend> Shard<B> {
     }
 
     fn find_reconfiguration(&self, replica: &dyn RaftReplica<B>) {
-        let (driver, raft_group) = (replica.driver().borrow(), replica.log().raft_group());
+        let driver = replica.driver().borrow();
+        let raft_group = replica.log().raft_group();
         if let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader())
             && TargetMembership::of(&self.view.borrow(), raft_group)
                 .is_some_and(|target| !target.is_reached(driver))
@@ -144,7 +145,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// Takes the next step if one is possible now. Returns whether more may follow.
     fn step_reconfiguration(&self, replica: &dyn RaftReplica<B>, progress: &mut Reconfiguration) -> bool {
-        let (mut driver, view) = (replica.driver().borrow_mut(), self.view.borrow());
+        let mut driver = replica.driver().borrow_mut();
+        let view = self.view.borrow();
         let leading = driver.as_mut().filter(|driver| driver.is_leader() && driver.term() == progress.term);
         let Some((driver, target)) = leading.zip(TargetMembership::of(&view, replica.log().raft_group()))
         else {
@@ -200,8 +202,8 @@ impl<B: IoBackend> Shard<B> {
         let view = self.view();
         let counts = |replica: &dyn RaftReplica<B>| {
             // A replica that has become corrupt since is repaired separately.
-            let (driver, target) =
-                (replica.driver().borrow(), TargetMembership::of(&view, replica.log().raft_group()));
+            let driver = replica.driver().borrow();
+            let target = TargetMembership::of(&view, replica.log().raft_group());
             let Some((driver, target)) = driver.as_ref().zip(target) else { return true };
             let votes = driver.conf().voters.contains(&driver.id()) && !driver.conf().is_joint();
             !target.voters.contains(&driver.id()) || (votes && replica.log().is_complete())

@@ -43,7 +43,8 @@ impl<B: IoBackend> Shard<B> {
                 let send_report = report.clone();
                 let propose = move |command| send_report(ShardReport::Proposal(Box::new(command)));
                 drop(self.backend.spawn(self.clone().replace_corrupt_replicas(propose)));
-                let (this, report) = (self.clone(), report.clone());
+                let this = self.clone();
+                let report = report.clone();
                 let notify = move || report(ShardReport::Rebuilt { shard });
                 drop(self.backend.spawn(async move { this.report_when_rebuilt(notify).await }));
             }

@@ -50,8 +50,8 @@ fn others(driver: &Driver) -> impl Iterator<Item = ReplicaId> {
 impl<B: IoBackend> QuiescenceRules<'_, B> {
     /// Decides what becomes of the ticks since the last call.
     pub(super) fn apply(&self, driver: &mut Driver, timer: &mut RaftTimer, ticks: u64) -> Action {
-        let (unchanged_for, was_parked) =
-            (self.now_ticks - timer.ends_since, timer.parked_on.take().is_some());
+        let unchanged_for = self.now_ticks - timer.ends_since;
+        let was_parked = timer.parked_on.take().is_some();
         self.note_down(driver);
         let action = match (driver.is_leader(), driver.quiescence()) {
             (false, None) => Action::Tick,

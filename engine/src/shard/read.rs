@@ -131,7 +131,8 @@ impl<B: IoBackend> Shard<B> {
     }
 
     async fn locate_corruption(self: &Rc<Self>, partition: &Rc<Partition<B>>) {
-        let (shard, partition) = (self.clone(), partition.clone());
+        let shard = self.clone();
+        let partition = partition.clone();
         // Use a separate task, so that a cancelled read does not leave this half done.
         let marked = self.backend.spawn(async move {
             let Some(segments) = partition.log.segments() else { return };
@@ -169,7 +170,8 @@ impl<B: IoBackend> Shard<B> {
         partition: &Rc<Partition<B>>,
         time: i64,
     ) -> Result<OffsetAndTimestamp> {
-        let (none, end) = (UnixMillis(-1), partition.readable_end()?);
+        let none = UnixMillis(-1);
+        let end = partition.readable_end()?;
         partition.remote().check_adopted(if time == TIME_LATEST { end } else { Offset(0) })?;
         match time {
             TIME_LATEST => Ok(OffsetAndTimestamp { offset: Some(end), timestamp: none }),
@@ -206,7 +208,8 @@ impl<B: IoBackend> Shard<B> {
         isolation: Isolation,
     ) -> Result<OffsetAndTimestamp> {
         let found = self.offset_for_time(partition, time).await?;
-        let (none, end) = (UnixMillis(-1), partition.visible_end(isolation, partition.high_watermark()));
+        let none = UnixMillis(-1);
+        let end = partition.visible_end(isolation, partition.high_watermark());
         Ok(match time {
             TIME_LATEST => OffsetAndTimestamp { offset: Some(end), timestamp: none },
             _ if matches!(time, TIME_EARLIEST | TIME_EARLIEST_LOCAL) || found.offset < Some(end) => found,

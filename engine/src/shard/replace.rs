@@ -28,7 +28,8 @@ impl<B: IoBackend> Shard<B> {
         while !corrupt.is_empty() && !self.closing.get() {
             self.led_elsewhere.take();
             self.backend.sleep(CHECK_INTERVAL).await;
-            let (led, is_known) = (self.led_elsewhere.take(), self.view().features() & features != 0);
+            let led = self.led_elsewhere.take();
+            let is_known = self.view().features() & features != 0;
             corrupt.retain(|one| !one.closed.get());
             for partition in corrupt.extract_if(.., |one| is_known && led.contains(&one.raft_group())) {
                 propose(Command::RenewReplica {

@@ -26,7 +26,8 @@ impl<B: IoBackend> Shard<B> {
         let state = self
             .internal_raft_groups()
             .filter_map(|raft_group| self.with_replica(raft_group, |one| self.replica_status(one)));
-        let (view, mut statuses) = (self.view(), state.collect::<Vec<_>>());
+        let view = self.view();
+        let mut statuses = state.collect::<Vec<_>>();
         for some in self.partitions().chunks(PARTITIONS_PER_YIELD) {
             let selected = some.iter().filter(|one| match scope {
                 ReplicaReportScope::Moving => {
@@ -51,8 +52,10 @@ impl<B: IoBackend> Shard<B> {
     }
 
     fn replica_status(&self, replica: &dyn RaftReplica<B>) -> ReplicaReport {
-        let (log, driver) = (replica.log(), replica.driver().borrow());
-        let (raft_group, id) = (log.raft_group(), log.state().replica.0);
+        let log = replica.log();
+        let driver = replica.driver().borrow();
+        let raft_group = log.raft_group();
+        let id = log.state().replica.0;
         let Some(driver) = driver.as_ref() else {
             return ReplicaReport {
                 group: raft_group,

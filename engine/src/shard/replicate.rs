@@ -49,7 +49,8 @@ impl<B: IoBackend> Shard<B> {
                 self.liveness.record_message(place, now_ticks);
                 self.clock.on_message(now_ticks);
             }
-            let (from, leader_term) = (message.from(), message.leader_term());
+            let from = message.from();
+            let leader_term = message.leader_term();
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
                 if driver.conflicts_with_committed(&message) {
                     return divergence::record(replica);
@@ -283,7 +284,8 @@ impl<B: IoBackend> Shard<B> {
             self.take_committed(replica, driver, number, &mut entries);
             log.is_read.set(driver.is_leader() || driver.hints().has_readers());
         }
-        let (mut log_start, mut commands) = (None, SmallVec::<[_; 2]>::new());
+        let mut log_start = None;
+        let mut commands = SmallVec::<[_; 2]>::new();
         for entry in &entries {
             self.log.apply(log, entry);
             let Some(command) = PartitionCommand::of(log.raft_group(), entry)? else { continue };
@@ -361,7 +363,8 @@ impl<B: IoBackend> Shard<B> {
     }
 
     fn announce_leader(&self, replica: &dyn RaftReplica<B>, (leader, term): (ReplicaId, Term)) {
-        let (raft_group, own) = (replica.log().raft_group(), replica.log().state().replica);
+        let raft_group = replica.log().raft_group();
+        let own = replica.log().state().replica;
         let place = match leader {
             ReplicaId::NONE => None,
             leader if leader == own => Some((self.node, self.id)),
@@ -399,8 +402,10 @@ impl<B: IoBackend> Shard<B> {
                 true => self.jobs.backup_holds.deletable_below(moved.raft_group(), to),
                 false => to,
             };
-        let (log, moved) = (self.log.clone(), moved.clone());
-        let (events, name) = (self.events.clone(), self.partition_name(moved.raft_group()));
+        let log = self.log.clone();
+        let moved = moved.clone();
+        let events = self.events.clone();
+        let name = self.partition_name(moved.raft_group());
         // Nothing waits for this: the next start deletes whatever a crash leaves behind.
         drop(self.backend.spawn(async move {
             if let Err(error) = log.trim(&moved, to).await {

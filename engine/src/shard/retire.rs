@@ -36,7 +36,8 @@ impl RetiredReplica {
 impl<B: IoBackend> Shard<B> {
     /// The replicas that a view retires on this shard and that are not deleted yet.
     pub(super) fn retired_in(&self, view: &MetadataView, before: &MetadataView) -> Vec<RetiredReplica> {
-        let (mut discarded, partitions) = (self.discarded.borrow_mut(), self.partitions.borrow());
+        let mut discarded = self.discarded.borrow_mut();
+        let partitions = self.partitions.borrow();
         discarded.retain(|(raft_group, id), _| {
             view.partition(*raft_group)
                 .is_some_and(|(_, placed)| placed.retired.iter().any(|one| one.id == *id))

@@ -96,7 +96,8 @@ impl<B: IoBackend> Shard<B> {
     /// The metadata is corrupt, or belongs to another node or shard count.
     pub async fn start_standalone(self: &Rc<Self>, node: Uuid, directory: Uuid, shards: u16) -> Result<()> {
         let now = UnixMillis(self.backend.wall_ms());
-        let (controller, coordinator) = (self.require_controller()?, self.require_group_coordinator()?);
+        let controller = self.require_controller()?;
+        let coordinator = self.require_group_coordinator()?;
         if coordinator.offsets.is_corrupt() {
             tracing::error!(
                 "committed offsets are corrupt, so consumer group requests will fail; run `flumen check`"
@@ -128,7 +129,8 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// The node's metadata is corrupt, or the node shuts down.
     pub async fn start_in_cluster(self: &Rc<Self>) -> Result<()> {
-        let (controller, coordinator) = (self.require_controller()?, self.require_group_coordinator()?);
+        let controller = self.require_controller()?;
+        let coordinator = self.require_group_coordinator()?;
         if controller.metadata.is_corrupt() {
             let message = "this node's copy of the metadata is corrupt; run `flumen check`, move the directory \
                  away and restart the node with an empty one; it recovers everything from the other \

@@ -41,7 +41,8 @@ impl<B: IoBackend> Shard<B> {
     /// Measures how late a timer runs. A long pause is a stall of its own, since the requests that wait in their sockets
     /// meanwhile would look fast.
     pub(super) async fn watch_core(&self) {
-        let (recorder, backend) = (&self.stalls, &self.backend);
+        let recorder = &self.stalls;
+        let backend = &self.backend;
         while !self.closing.get() {
             recorder.appended.notified().await;
             while !self.closing.get() && backend.now().since(recorder.last_append.get()) < WATCHED_FOR {
@@ -70,8 +71,8 @@ impl<B: IoBackend> Shard<B> {
             return;
         };
         *next = now.plus(LOG_INTERVAL);
-        let (stage, name) =
-            (stall.longest_stage(), stall.partition.map(|partition| self.partition_name(partition)));
+        let stage = stall.longest_stage();
+        let name = stall.partition.map(|partition| self.partition_name(partition));
         let [queueing_ms, checkpoint_ms, disk_ms, filesystem_ms, followers_ms, core_ms] =
             stall.times.map(|time| time.as_millis() as u64);
         tracing::warn!(

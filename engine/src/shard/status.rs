@@ -75,8 +75,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// Like [`Shard::status`], without holding up the core. It also shows each partition to `visit`.
     pub async fn scan_status(&self, mut visit: impl FnMut(&Partition<B>)) -> ShardStatus {
-        let (mut status, all) =
-            (self.status_without_partitions(), Vec::from_iter(self.partitions.borrow().keys().copied()));
+        let mut status = self.status_without_partitions();
+        let all = Vec::from_iter(self.partitions.borrow().keys().copied());
         let mut pacer = ScanPacer::new(&self.backend);
         for some in all.chunks(SCAN_PARTITIONS) {
             for partition in some.iter().filter_map(|raft_group| self.partition(*raft_group).ok()) {

@@ -48,7 +48,8 @@ impl<B: IoBackend> Shard<B> {
         decision: Decision,
         partitions: &[RaftGroupId],
     ) -> Vec<Result<()>> {
-        let (now, mut commits) = (self.time.timestamp(), Vec::with_capacity(partitions.len()));
+        let now = self.time.timestamp();
+        let mut commits = Vec::with_capacity(partitions.len());
         for some in partitions.chunks(MARKERS_PER_FLUSH) {
             self.jobs.shares.wait_to_acknowledge().await;
             commits.extend(some.iter().map(|raft_group| {

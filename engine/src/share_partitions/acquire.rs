@@ -117,7 +117,8 @@ impl<B: IoBackend> SharePartitions<B> {
         if self.has_share(partition, &share.name) {
             return Ok(());
         }
-        let (deletes_acknowledged, end) = (self.is_owner(partition, &share.name), partition.readable_end()?);
+        let deletes_acknowledged = self.is_owner(partition, &share.name);
+        let end = partition.readable_end()?;
         let start = match if deletes_acknowledged { Start::Earliest } else { share.terms.start } {
             Start::Earliest => partition.log_start(),
             Start::Latest => end,
@@ -371,7 +372,8 @@ impl<B: IoBackend> SharePartitions<B> {
     /// # Errors
     /// The errors of a read on a follower.
     pub fn share_counts(&self, partition: &Partition<B>, share: &str) -> Result<Option<(Counts, Offset)>> {
-        let (start, gaps) = (partition.log_start(), gaps_of(partition));
+        let start = partition.log_start();
+        let gaps = gaps_of(partition);
         let counts =
             partition.with_acquisitions(share, self.delivery_time(), |acquisitions, bounds, rules| {
                 (acquisitions.counts(bounds, rules, &gaps), bounds.start.max(start))

@@ -39,7 +39,8 @@ impl Selection {
     fn acquire(&mut self, jobs: &mut IndexedJobs<'_>, runs: &[Bytes]) {
         jobs.resume(self.left.resumes.then_some(self.holder));
         for (run, batch) in runs.iter().flat_map(|run| Batches::new(run).map(move |batch| (run, batch))) {
-            let (left, ranges) = (&mut self.left, self.acquired.len());
+            let left = &mut self.left;
+            let ranges = self.acquired.len();
             if left.records_max == 0 || (left.has_records && batch.total_bytes() > left.bytes_max) {
                 left.records_max = 0;
                 return;

@@ -12,10 +12,8 @@ const BYTES_MAX: usize = 256 << 10;
 
 /// `None` if the whole batch should be sent.
 pub(super) fn excerpt(batch: &BatchView<'_>, acquired: &[Acquired]) -> Option<Bytes> {
-    let (count, all) = (
-        acquired.iter().map(|range| (range.end.0 - range.first.0) as u32).sum::<u32>(),
-        batch.record_count(),
-    );
+    let count = acquired.iter().map(|range| (range.end.0 - range.first.0) as u32).sum::<u32>();
+    let all = batch.record_count();
     if batch.compression() != Compression::None
         || batch.has_gaps()
         || all > RECORDS_MAX
@@ -23,8 +21,9 @@ pub(super) fn excerpt(batch: &BatchView<'_>, acquired: &[Acquired]) -> Option<By
     {
         return None;
     }
-    let (payload, mut reader, mut next) =
-        (batch.payload(), Reader::new(batch.payload()), batch.base_offset());
+    let payload = batch.payload();
+    let mut reader = Reader::new(batch.payload());
+    let mut next = batch.base_offset();
     let mut position_of = |offset| {
         while next < offset {
             let bytes = reader.len().ok()?;

@@ -37,7 +37,8 @@ impl FinishedPage {
     pub fn read<B: IoBackend>(partition: &Partition<B>, before: Offset) -> Result<FinishedPage> {
         partition.readable_end()?;
         let start = partition.finished_jobs(Ledger::start).unwrap_or_default().max(partition.log_start());
-        let (mut total, mut ranges) = (start.0, VecDeque::new());
+        let mut total = start.0;
+        let mut ranges = VecDeque::new();
         partition.finished_jobs(|ledger| {
             for range in ledger.acknowledged().within(start..Offset(u64::MAX)) {
                 total += range.end.0 - range.start.0;
@@ -105,8 +106,10 @@ impl FinishedPage {
     /// Parses the output of [`FinishedPage::to_text`], which is untrusted.
     pub fn from_text(text: &str) -> Option<FinishedPage> {
         let mut numbers = text.split(' ').map(|number| number.parse::<u64>().ok());
-        let (total, start) = (numbers.next()??, Offset(numbers.next()??));
-        let (mut ranges, mut at) = (Vec::new(), start.0);
+        let total = numbers.next()??;
+        let start = Offset(numbers.next()??);
+        let mut ranges = Vec::new();
+        let mut at = start.0;
         while let Some(gap) = numbers.next() {
             let from = at.checked_add(gap?).filter(|_| ranges.len() < FinishedPage::RANGES_MAX)?;
             at = from.checked_add(numbers.next()??)?;

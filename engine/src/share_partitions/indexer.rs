@@ -97,7 +97,9 @@ impl<B: IoBackend> SharePartitions<B> {
         let indexer = indexers.entry(partition.raft_group()).or_default().clone();
         drop(indexers);
         indexer.searching_since.set(self.shard.backend.now());
-        let (this, partition, task) = (self.clone(), partition.clone(), indexer.clone());
+        let this = self.clone();
+        let partition = partition.clone();
+        let task = indexer.clone();
         self.shard.spawn(async move {
             let result = this.index(&partition, &task).await;
             this.indexers.borrow_mut().remove(&partition.raft_group());
@@ -141,7 +143,8 @@ impl<B: IoBackend> SharePartitions<B> {
             }
             self.wait_to_acknowledge().await;
             let next = self.with_index(partition, &share.name, |jobs| {
-                let (scan, mut states) = (jobs.next_scan(), jobs.resolve_gaps());
+                let scan = jobs.next_scan();
+                let mut states = jobs.resolve_gaps();
                 let expiry = task.expiry.get().filter(|expiry| {
                     scan.is_none() && expiry.metadata_version == self.shard.view().version()
                 });
@@ -184,7 +187,8 @@ impl<B: IoBackend> SharePartitions<B> {
         mut scan: Scan,
         task: &Indexer,
     ) -> Result<bool> {
-        let (from, isolation) = (scan.offsets.start, share.terms.isolation());
+        let from = scan.offsets.start;
+        let isolation = share.terms.isolation();
         let bytes_max = ((scan.offsets.end.0 - from.0) as usize)
             .saturating_mul(RECORD_BYTES_ESTIMATE)
             .min(READ_BYTES_MAX);
@@ -199,8 +203,8 @@ impl<B: IoBackend> SharePartitions<B> {
         if !scan.only_counts {
             self.note_times(partition, &share.name, &runs)?;
         }
-        let (mut reader, mut jobs) =
-            (JobReader::new(runs.iter().flat_map(|run| Batches::new(run)), scan.order), Vec::new());
+        let mut reader = JobReader::new(runs.iter().flat_map(|run| Batches::new(run)), scan.order);
+        let mut jobs = Vec::new();
         loop {
             let has_more = reader.read_slice(&mut jobs, |_| ());
             self.sample_keys(partition, &jobs);

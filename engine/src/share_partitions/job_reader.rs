@@ -48,7 +48,8 @@ impl<'a, I: Iterator<Item = BatchView<'a>>> JobReader<'a, I> {
                 Some(Ok(Step::Record(record))) => {
                     inspect(&record);
                     jobs.push(job_of(&record, self.order));
-                    (self.end, spent) = (record.offset.plus(1), spent + record.nanos());
+                    self.end = record.offset.plus(1);
+                    spent = spent + record.nanos();
                 }
                 Some(Ok(Step::Progress { nanos })) => spent += nanos,
                 Some(Ok(Step::End)) => self.end = self.batch_end,

@@ -86,7 +86,8 @@ impl<B: IoBackend> SharePartitions<B> {
     }
 
     async fn count_queues(self: Rc<Self>) {
-        let (state, view) = (&self.queue_depths, self.shard.view());
+        let state = &self.queue_depths;
+        let view = self.shard.view();
         let mut depths = BTreeMap::<TopicId, QueueDepth>::new();
         for topic in view.topics().filter(|topic| topic.settings.is_queue()) {
             let here =

@@ -80,7 +80,8 @@ impl Findings {
 
     /// The unexpired offsets that are in neither tier.
     pub(super) fn lost<B: IoBackend>(&self, partition: &Partition<B>) -> Vec<Range<Offset>> {
-        let (start, mut lost) = (partition.log_start(), Vec::<Range<Offset>>::new());
+        let start = partition.log_start();
+        let mut lost = Vec::<Range<Offset>>::new();
         for object in self.bad_in(start..partition.remote().end()) {
             let range = object.base.max(start)..partition.remote().local_part(&object).start;
             match lost.last_mut() {

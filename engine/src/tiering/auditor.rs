@@ -33,7 +33,9 @@ pub(super) struct Auditor<B: IoBackend> {
 impl<B: IoBackend> Auditor<B> {
     pub(super) fn new(context: &Rc<Context<B>>, partition: &Rc<Partition<B>>) -> Rc<Self> {
         let (findings, suspects, tasks, due_at, recheck_at, losses) = Default::default();
-        let (context, partition, turn) = (context.clone(), partition.clone(), Semaphore::new(1));
+        let context = context.clone();
+        let partition = partition.clone();
+        let turn = Semaphore::new(1);
         Rc::new(Auditor { context, partition, findings, suspects, turn, tasks, due_at, recheck_at, losses })
     }
 
@@ -62,7 +64,8 @@ impl<B: IoBackend> Auditor<B> {
 
     /// Whether a new manifest or a new upload would put something right.
     pub(super) fn needs_repair(&self) -> bool {
-        let (findings, remote) = (self.findings(), self.partition.remote());
+        let findings = self.findings();
+        let remote = self.partition.remote();
         let mut local = findings.bad_in(remote.local_start()..remote.end());
         remote.manifest().is_some()
             && (findings.needs_manifest || local.any(|object| !remote.local_part(&object).is_empty()))
@@ -72,8 +75,8 @@ impl<B: IoBackend> Auditor<B> {
     pub(super) fn loss(&self) -> Option<Error> {
         let findings = self.findings();
         let lost = findings.lost(&self.partition).into_iter().next()?;
-        let (object, (_, keys)) =
-            (findings.bad_in(lost.clone()).next()?, self.context.client_for(&self.partition).ok()?);
+        let object = findings.bad_in(lost.clone()).next()?;
+        let (_, keys) = self.context.client_for(&self.partition).ok()?;
         let key = if object.is_hole() { format!("an object in {}", keys.data) } else { keys.extent(&object) };
         let message = format!(
             "offsets {} to {} cannot be read, because {key} is missing or corrupt; put it back, or save what consumers \
@@ -87,8 +90,10 @@ impl<B: IoBackend> Auditor<B> {
 
     /// Starts a background audit if one is due. Until a repair, readers get the manifest that the last one has rebuilt.
     pub(super) fn visit(self: &Rc<Self>) {
-        let (Context { shard, cache, .. }, findings) = (&*self.context, self.findings());
-        let (now, raft_group) = (shard.backend.now(), self.partition.raft_group());
+        let Context { shard, cache, .. } = &*self.context;
+        let findings = self.findings();
+        let now = shard.backend.now();
+        let raft_group = self.partition.raft_group();
         if findings.needs_manifest {
             let bytes = size_of::<Manifest>() + size_of_val(&findings.manifest.extents[..]);
             cache.insert((raft_group, findings.audited, None), findings.manifest.clone(), bytes, now);
@@ -103,11 +108,14 @@ impl<B: IoBackend> Auditor<B> {
             return;
         }
         self.due_at.set(self.context.next_sweep());
-        let (this, task) = (self.clone(), self.tasks.clone());
+        let this = self.clone();
+        let task = self.tasks.clone();
         shard.spawn(async move {
-            let (_task, _permit) = (task, this.context.background_audits.acquire().await);
+            let _task = task;
+            let _permit = this.context.background_audits.acquire().await;
             let result = this.audit(Depth::Name).await;
-            let (now, interval) = (this.context.shard.backend.now(), this.context.check_interval());
+            let now = this.context.shard.backend.now();
+            let interval = this.context.check_interval();
             this.recheck_at.set(now.plus(if is_in_doubt {
                 RECHECK_INTERVALS * interval
             } else {
@@ -121,13 +129,16 @@ impl<B: IoBackend> Auditor<B> {
 
     /// Audits the cluster's store in its turn.
     pub(super) async fn audit(&self, depth: Depth) -> Result<Rc<Findings>> {
-        let (_task, _turn) = (self.tasks.clone(), self.exclude().await);
+        let _task = self.tasks.clone();
+        let _turn = self.exclude().await;
         self.refresh(depth).await
     }
 
     /// The same, for a caller that has the turn.
     pub(super) async fn refresh(&self, depth: Depth) -> Result<Rc<Findings>> {
-        let (context, partition, old) = (&self.context, &self.partition, self.findings());
+        let context = &self.context;
+        let partition = &self.partition;
+        let old = self.findings();
         let (client, keys) = context.client_for(partition)?;
         let suspects =
             self.suspects.borrow().iter().copied().chain(old.bad.iter().map(|object| object.name)).collect();
@@ -170,8 +181,10 @@ impl<B: IoBackend> Auditor<B> {
 
     /// Audits any store, with or without a marker, and keeps no result.
     pub(super) async fn compare(&self, url: &str, depth: Depth) -> Result<Findings> {
-        let (context, partition) = (&self.context, &self.partition);
-        let (client, keys) = (context.client_of(url, 0), context.client_for(partition)?.1);
+        let context = &self.context;
+        let partition = &self.partition;
+        let client = context.client_of(url, 0);
+        let keys = context.client_for(partition)?.1;
         Audit { context, partition, client, keys, depth, suspects: BTreeSet::new() }.run().await
     }
 }

@@ -40,8 +40,8 @@ mod tests {
 
     #[test]
     fn an_age_is_never_too_low_and_stays_close_for_recent_records() {
-        let (mut backlog, at) =
-            (Backlog::default(), |second| Mono::default().plus(Duration::from_secs(second)));
+        let mut backlog = Backlog::default();
+        let at = |second| Mono::default().plus(Duration::from_secs(second));
         (1..=3600).for_each(|second| backlog.record(at(second), Offset(0), Offset(second)));
         for age in [3599, 1000, 60, 5] {
             assert!((age..=2 * age).contains(&backlog.age(at(3600), Offset(3599 - age)).as_secs()), "{age}");

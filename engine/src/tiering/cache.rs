@@ -177,7 +177,8 @@ impl<B: IoBackend> Context<B> {
         part: Part,
         download: impl AsyncFnOnce(StoreClient<B>, PartitionKeys) -> Result<(T, usize)> + 'static,
     ) -> Lookup<Rc<T>> {
-        let (cache, now) = (&self.cache, self.shard.backend.now());
+        let cache = &self.cache;
+        let now = self.shard.backend.now();
         let key = (
             partition.raft_group(),
             name,
@@ -191,7 +192,8 @@ impl<B: IoBackend> Context<B> {
                 }
                 Some(Err(_)) => {}
                 Some(Ok(value)) => {
-                    (entry.used, entry.is_consumed) = (now, false);
+                    entry.used = now;
+                    entry.is_consumed = false;
                     return value.clone().downcast().map_err(|_| {
                         Miss::Failed(
                             partition.error(Code::ReadFailed, "two objects in its manifest have one name"),
@@ -207,7 +209,8 @@ impl<B: IoBackend> Context<B> {
             .borrow_mut()
             .insert(key, Entry { value: None, used: now, bytes: 0, memory, is_consumed: false });
         cache.downloads.update(|count| count + 1);
-        let (this, partition) = (self.clone(), partition.clone());
+        let this = self.clone();
+        let partition = partition.clone();
         self.shard.spawn(async move {
             let result = download(client, keys).await;
             this.finish(&partition, key, result.map(|(value, bytes)| (Rc::new(value) as Rc<dyn Any>, bytes)));
@@ -217,11 +220,9 @@ impl<B: IoBackend> Context<B> {
 
     /// Admits a download. Read-ahead gets only half of the memory, and a shard without a block always gets one.
     fn admit(&self, partition: &Rc<Partition<B>>, part: Part) -> Lookup<Option<Reservation>> {
-        let (pool, now, limit) = (
-            &self.node.borrow().read_memory,
-            self.shard.backend.now(),
-            self.shard.limits.tiering_cache_bytes,
-        );
+        let pool = &self.node.borrow().read_memory;
+        let now = self.shard.backend.now();
+        let limit = self.shard.limits.tiering_cache_bytes;
         let admitted = match part {
             _ if self.cache.downloads.get() >= DOWNLOADS_MAX => None,
             Part::Document => Some(None),
@@ -254,7 +255,8 @@ impl<B: IoBackend> Context<B> {
     }
 
     fn finish(&self, partition: &Partition<B>, key: Key, result: Result<(Rc<dyn Any>, usize)>) {
-        let (cache, now) = (&self.cache, self.shard.backend.now());
+        let cache = &self.cache;
+        let now = self.shard.backend.now();
         if let Some(entry) = cache.entries.borrow_mut().get_mut(&key) {
             match &result {
                 Ok((_, bytes)) => entry.bytes = *bytes,
@@ -270,8 +272,8 @@ impl<B: IoBackend> Context<B> {
                     entry.memory = None;
                 }
             }
-            (entry.value, entry.used) =
-                (Some(result.map(|(value, _)| value).map_err(|error| partition.named(error))), now);
+            entry.value = Some(result.map(|(value, _)| value).map_err(|error| partition.named(error)));
+            entry.used = now;
         }
         cache.downloads.update(|count| count - 1);
         partition.wake_watchers();

@@ -45,7 +45,8 @@ impl<'a, B: IoBackend> Catalog<'a, B> {
     }
 
     pub(super) fn blocks(&self, object: Extent, blocks: &[Block], is_read_ahead: bool) -> Lookup<Rc<Bytes>> {
-        let (part, blocks) = (Part::Blocks { place: place_of(blocks), is_read_ahead }, blocks.to_vec());
+        let part = Part::Blocks { place: place_of(blocks), is_read_ahead };
+        let blocks = blocks.to_vec();
         self.context.look_up(self.partition, object.name, part, async move |client, keys| {
             Ok((client.blocks(&keys.extent(&object), &blocks).await?, 0))
         })

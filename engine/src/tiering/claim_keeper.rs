@@ -25,8 +25,11 @@ pub(super) struct ClaimKeeper<B: IoBackend> {
 
 impl<B: IoBackend> ClaimKeeper<B> {
     pub(super) async fn run(context: Rc<Context<B>>) {
-        let (shard, mut keeper) = (&context.shard, ClaimKeeper { context: context.clone(), checks: 0 });
-        let (mut handled, mut next_at, mut logged) = (None, Mono::default(), None);
+        let shard = &context.shard;
+        let mut keeper = ClaimKeeper { context: context.clone(), checks: 0 };
+        let mut handled = None;
+        let mut next_at = Mono::default();
+        let mut logged = None;
         while !shard.is_closing() {
             shard.backend.sleep(STEP).await;
             let view = shard.view();
@@ -84,7 +87,8 @@ impl<B: IoBackend> ClaimKeeper<B> {
             let has_run = !is_clone && context.node.borrow().confirmed_claim.load(Relaxed) > 0;
             return Ok(Some(claim.in_term(term, has_run, context.shard.backend.entropy() as u32)));
         }
-        let (client, name) = (context.client()?, claim.name());
+        let client = context.client()?;
+        let name = claim.name();
         let folder = keys::claims(client.cluster);
         let mut claims = client.list_all(&folder, ObjectName::parse).await?;
         if !claims.contains(&name) {

@@ -19,8 +19,9 @@ pub(super) async fn delete_old_manifests<B: IoBackend>(
     context: &Context<B>,
     partition: &Partition<B>,
 ) -> Result<bool> {
-    let ((client, keys), state, claim) =
-        (context.client_for(partition)?, partition.remote().state(), context.claim());
+    let (client, keys) = context.client_for(partition)?;
+    let state = partition.remote().state();
+    let claim = context.claim();
     let mut names =
         client.list_all(&keys.manifests, |text| Some((keys::parse_manifest(text)?, text.to_owned()))).await?;
     let last_attempt = Stamp { term: partition.leader_epoch().0, sequence: context.sequence.get() };
@@ -44,7 +45,8 @@ pub(super) async fn sweep<B: IoBackend>(
     cursor: &str,
     last: Offset,
 ) -> Result<Option<String>> {
-    let ((client, keys), committed) = (context.client_for(partition)?, partition.remote().state().stamp);
+    let (client, keys) = context.client_for(partition)?;
+    let committed = partition.remote().state().stamp;
     let catalog = Catalog::of(context, partition);
     // The cache may have a rebuilt manifest in its place, which lists no page.
     let manifest = match catalog.summary {
@@ -52,9 +54,10 @@ pub(super) async fn sweep<B: IoBackend>(
         None => Manifest::default(),
     };
     let names = client.list(&keys.data, cursor).await?;
-    let (mut next, mut garbage) =
-        (names.last().filter(|_| names.len() == LIST_NAMES_MAX).cloned(), Vec::new());
-    let (gap, mut stranded) = (first_offset_in(Term(committed.term)), 0);
+    let mut next = names.last().filter(|_| names.len() == LIST_NAMES_MAX).cloned();
+    let mut garbage = Vec::new();
+    let gap = first_offset_in(Term(committed.term));
+    let mut stranded = 0;
     for text in names {
         let Some((base, name)) = keys::parse_extent(&text).filter(|(_, name)| name.stamp <= committed) else {
             continue;
@@ -99,7 +102,8 @@ pub(super) async fn delete_expired<B: IoBackend>(
     context: &Rc<Context<B>>,
     partition: &Rc<Partition<B>>,
 ) -> Result<()> {
-    let ((client, keys), catalog) = (context.client_for(partition)?, Catalog::of(context, partition));
+    let (client, keys) = context.client_for(partition)?;
+    let catalog = Catalog::of(context, partition);
     let mut expired = Vec::new();
     for text in client.list(&keys.data, "").await? {
         let Some((base, name)) = keys::parse_extent(&text).filter(|(base, _)| *base < partition.log_start())

@@ -25,7 +25,8 @@ pub struct StoreHealth {
 impl<B: IoBackend> TieredStorage<B> {
     /// `None` in a cluster without a store.
     pub fn health(&self) -> Option<StoreHealth> {
-        let (view, node) = (self.context.shard.view(), self.context.node.borrow());
+        let view = self.context.shard.view();
+        let node = self.context.node.borrow();
         view.tiering()?;
         let mut health = StoreHealth {
             is_reachable: !node.reachability.is_cut_off(),

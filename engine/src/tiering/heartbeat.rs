@@ -102,10 +102,12 @@ impl<B: IoBackend> HeartbeatWriter<B> {
     }
 
     async fn write(&mut self) -> Result<()> {
-        let (context, client, node) =
-            (&self.context, self.context.client()?, self.context.node.borrow().clone());
+        let context = &self.context;
+        let client = self.context.client()?;
+        let node = self.context.node.borrow().clone();
         let mut names = check(context, &client).await?;
-        let (claim, own) = (context.claim(), &node.heartbeats);
+        let claim = context.claim();
+        let own = &node.heartbeats;
         let Some(tag) = claim.tag() else { return Ok(()) };
         if self.accepted.take().is_some_and(|name| !names.contains(&name)) {
             own.losses.fetch_add(1, Relaxed);

@@ -28,7 +28,8 @@ impl<'a, B: IoBackend> Inventory<'a, B> {
         let parse = |name: &str| {
             Some((keys::parse_extent(name).filter(|_| !name.contains('#'))?, name.ends_with(keys::CORRUPT)))
         };
-        let (mut sizes, mut noted) = (BTreeMap::new(), Vec::new());
+        let mut sizes = BTreeMap::new();
+        let mut noted = Vec::new();
         for ((name, is_note), bytes) in client.list_all_sized(&keys.data, parse).await? {
             if is_note { noted.push(name) } else { _ = sizes.insert(name, bytes) }
         }
@@ -48,7 +49,8 @@ impl<'a, B: IoBackend> Inventory<'a, B> {
 
     /// The unexpired data objects of a manifest, with a hole for each lost page, and whether there is such a page.
     pub(super) async fn flatten(&self, manifest: &Manifest) -> Result<(Vec<Extent>, bool)> {
-        let (mut objects, mut lacks_page) = (Vec::new(), false);
+        let mut objects = Vec::new();
+        let mut lacks_page = false;
         for extent in after(&manifest.extents, manifest.log_start) {
             if !extent.is_page() {
                 objects.push(extent);
@@ -134,10 +136,12 @@ impl<'a, B: IoBackend> Inventory<'a, B> {
                 by_base.entry(*base).or_default().push(*name);
             }
         }
-        let (mut found, mut paged) = (Vec::new(), BTreeMap::new());
+        let mut found = Vec::new();
+        let mut paged = BTreeMap::new();
         while let Some((base, mut names)) = by_base.pop_first() {
             names.sort_by_key(|name| Reverse((history.origin(*name), *name)));
-            let (origin, mut candidates) = (history.origin(names[0]), Vec::new());
+            let origin = history.origin(names[0]);
+            let mut candidates = Vec::new();
             for name in names {
                 // An object from before a takeover may have other records than a later one.
                 if candidates.is_empty() || history.origin(name) == origin {

@@ -44,7 +44,9 @@ impl<B: IoBackend> LocalRetention<B> {
 
     /// The offset below which the local retention keeps nothing.
     fn wanted_local_start(&self) -> Offset {
-        let (segments, settings, shard) = (self.segments(), self.partition.settings(), &self.context.shard);
+        let segments = self.segments();
+        let settings = self.partition.settings();
+        let shard = &self.context.shard;
         let is_low = shard.is_disk_low()
             || shard.with_view(|view| {
                 self.partition.other_replicas().into_iter().any(|place| view.is_low_on_space(place))
@@ -75,7 +77,8 @@ impl<B: IoBackend> LocalRetention<B> {
     /// The offset below which the local records should go now.
     pub(super) fn due(&self, auditor: &Auditor<B>) -> Option<Offset> {
         let remote = self.partition.remote();
-        let (from, has_loss) = (remote.local_start(), remote.replaces_loss(remote.local_start()));
+        let from = remote.local_start();
+        let has_loss = remote.replaces_loss(remote.local_start());
         let to = if has_loss { remote.end() } else { self.wanted_local_start().min(remote.end()) };
         let to = auditor
             .findings()
@@ -88,8 +91,8 @@ impl<B: IoBackend> LocalRetention<B> {
 
     /// Reads the next records that are due back from the store, and returns the offset below which they may go.
     pub(super) async fn confirm(&self, auditor: &Auditor<B>) -> Result<Offset> {
-        let ((client, keys), catalog) =
-            (self.context.client_for(&self.partition)?, Catalog::of(&self.context, &self.partition));
+        let (client, keys) = self.context.client_for(&self.partition)?;
+        let catalog = Catalog::of(&self.context, &self.partition);
         let mut from = self.partition.remote().local_start();
         let to = self.due(auditor).unwrap_or(from);
         let mut bytes_left = BYTES_MAX;

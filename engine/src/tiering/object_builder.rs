@@ -94,7 +94,8 @@ impl ObjectBuilder {
 
     /// The object's extent and its bytes; `None` without a batch.
     pub(super) fn finish(self, name: ObjectName) -> Option<(Extent, Vec<Bytes>)> {
-        let (end, end_position) = (self.end(), self.bytes() as u64);
+        let end = self.end();
+        let end_position = self.bytes() as u64;
         let max_timestamp = self.blocks.iter().map(|block| block.max_timestamp).max()?;
         let index =
             ObjectIndex { blocks: self.blocks, aborted: self.aborted.into_values().collect() }.encode(name);

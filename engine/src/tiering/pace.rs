@@ -26,7 +26,8 @@ struct Pace {
 
 impl Pace {
     fn next(&self, at: Mono, block_bytes: usize) -> Pace {
-        let (gap, (bytes, seconds)) = (at.since(self.at), self.long_run);
+        let gap = at.since(self.at);
+        let (bytes, seconds) = self.long_run;
         let [short, long] = [MEMORY, LONG_MEMORY].map(|time| time.saturating_sub(gap).div_duration_f64(time));
         Pace {
             at,

@@ -44,8 +44,8 @@ pub(super) fn describe<B: IoBackend>(
     partition: &Partition<B>,
     topic: &Topic,
 ) -> Manifest {
-    let (mut settings, defaults) =
-        (topic.settings.clone(), context.shard.time.default_retention(partition.raft_group()));
+    let mut settings = topic.settings.clone();
+    let defaults = context.shard.time.default_retention(partition.raft_group());
     // The defaults of a restoring cluster must not delete what this one keeps.
     let retention = defaults.for_topic(&settings);
     for (key, value) in [("retention.ms", retention.ms), ("retention.bytes", retention.bytes)] {
@@ -97,8 +97,9 @@ impl<'a, B: IoBackend> Publication<'a, B> {
     /// Drops the expired objects, and adds one of about `bytes`, or else the one that the last attempt has left.
     pub(super) async fn extend(self, bytes: Option<usize>) -> Result<()> {
         self.client.check_marker().await?;
-        let (catalog, remote, uploaded) =
-            (Catalog::of(self.context, self.partition), self.partition.remote(), &self.left.uploaded);
+        let catalog = Catalog::of(self.context, self.partition);
+        let remote = self.partition.remote();
+        let uploaded = &self.left.uploaded;
         let mut manifest = Manifest::clone(&*self.context.wait(|| catalog.manifest()).await?);
         // Once a later manifest is committed, the object is garbage.
         uploaded.update(|old| {
@@ -121,7 +122,8 @@ impl<'a, B: IoBackend> Publication<'a, B> {
             "the audit is current"
         );
         self.client.check_marker().await?;
-        let (mut objects, mut repairs) = (Vec::new(), 0);
+        let mut objects = Vec::new();
+        let mut repairs = 0;
         for object in &findings.manifest.extents {
             let local = self.partition.remote().local_part(object);
             if repairs < REPAIRS_MAX && findings.bad_in(local.clone()).next().is_some() {
@@ -168,12 +170,14 @@ impl<'a, B: IoBackend> Publication<'a, B> {
             )
             .await;
         }
-        let (partition, Context { shard, disk_budget, .. }) = (self.partition, &**self.context);
+        let partition = self.partition;
+        let Context { shard, disk_budget, .. } = &**self.context;
         let _memory = self.context.upload_memory(bytes).await;
         let segments = partition.log.segments().expect("a partition has segments");
         let mut builder = ObjectBuilder::new(start, shard.limits.tiering_object_bytes);
         while builder.end() < end && builder.bytes() < bytes {
-            let (from, bytes_max) = (builder.end(), BACKFILL_CHUNK_BYTES.min(bytes - builder.bytes()));
+            let from = builder.end();
+            let bytes_max = BACKFILL_CHUNK_BYTES.min(bytes - builder.bytes());
             let read = async {
                 let runs = segments.read(&shard.backend, disk_budget, from, end, bytes_max).await?;
                 Ok((segments.aborted_in(&shard.backend, disk_budget, &runs).await?, runs))
@@ -204,7 +208,9 @@ impl<'a, B: IoBackend> Publication<'a, B> {
 
     /// Writes and commits a manifest with the unexpired objects of `source`.
     async fn publish(&self, source: Manifest, local_start: Offset) -> Result<()> {
-        let (context, partition, view) = (self.context, self.partition, self.context.shard.view());
+        let context = self.context;
+        let partition = self.partition;
+        let view = self.context.shard.view();
         let topic = view.topic_by_id(partition.topic()).ok_or_else(|| partition.topic_deleted())?;
         let log_start = partition.log_start().max(source.log_start);
         let mut manifest =
@@ -245,7 +251,8 @@ impl<'a, B: IoBackend> Publication<'a, B> {
     }
 
     fn state(&self, manifest: Option<ManifestSummary>, local_start: Offset) -> TieredState {
-        let (view, old) = (self.context.shard.view(), self.partition.remote().state().metadata_version);
+        let view = self.context.shard.view();
+        let old = self.partition.remote().state().metadata_version;
         let is_tiered =
             view.topic_by_id(self.partition.topic()).is_some_and(|topic| topic.settings.is_tiered());
         TieredState {
@@ -259,7 +266,8 @@ impl<'a, B: IoBackend> Publication<'a, B> {
 
     /// Waits until this replica has applied the command. An ack can come before that, and the next attempt needs the new state.
     async fn commit(&self, command: TierCommand) -> Result<()> {
-        let (shard, remote) = (&self.context.shard, self.partition.remote());
+        let shard = &self.context.shard;
+        let remote = self.partition.remote();
         let index = remote.propose(self.term, &command)?;
         shard.mark_dirty(&**self.partition);
         shard.flush();

@@ -24,18 +24,20 @@ struct Attempt {
 }
 
 pub(super) async fn run<B: IoBackend>(context: Rc<Context<B>>) {
-    let (shard, mut attempts) = (&context.shard, BTreeMap::<TopicId, Attempt>::new());
+    let shard = &context.shard;
+    let mut attempts = BTreeMap::<TopicId, Attempt>::new();
     while !shard.is_closing() {
         shard.backend.sleep(INTERVAL).await;
-        let (view, is_controller) =
-            (shard.view(), shard.leader_of(RaftGroupId::METADATA) == Some(shard.node));
+        let view = shard.view();
+        let is_controller = shard.leader_of(RaftGroupId::METADATA) == Some(shard.node);
         let (Some(tiering), Ok(client)) = (view.tiering(), context.client()) else { continue };
         attempts.retain(|id, _| is_controller && tiering.topics.contains_key(id));
         context.failing_purges.borrow_mut().retain(|id, _| attempts.contains_key(id));
         for (id, name) in
             tiering.topics.iter().filter(|(id, _)| is_controller && view.topic_by_id(**id).is_none())
         {
-            let (state, now) = (context.claim().state, shard.backend.now());
+            let state = context.claim().state;
+            let now = shard.backend.now();
             let forget = || shard.propose_metadata(Command::Tiering(TieringChange::Purged(*id)));
             if state == ClaimState::Detached {
                 forget();

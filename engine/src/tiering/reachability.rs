@@ -32,12 +32,16 @@ impl Reachability {
 
 /// Reads the marker at intervals, while the cluster may have objects.
 pub(super) async fn watch<B: IoBackend>(context: Rc<Context<B>>) {
-    let (shard, interval) = (&context.shard, context.check_interval());
-    let (delay, mut failing_since, mut failed_at) = (interval + REQUEST_TIMEOUT + CHECK_INTERVAL, None, None);
+    let shard = &context.shard;
+    let interval = context.check_interval();
+    let delay = interval + REQUEST_TIMEOUT + CHECK_INTERVAL;
+    let mut failing_since = None;
+    let mut failed_at = None;
     while !shard.is_closing() {
         let is_used = context.may_have_objects();
         let result = if is_used { async { context.client()?.check_marker().await }.await } else { Ok(()) };
-        let (now, node) = (shard.backend.now(), context.node.borrow().clone());
+        let now = shard.backend.now();
+        let node = context.node.borrow().clone();
         failing_since = result.is_err().then(|| failing_since.unwrap_or(now));
         failed_at = result.is_err().then_some(now).or(failed_at).filter(|at| now.since(*at) < delay);
         let is_cut_off = failing_since.is_some_and(|since| now.since(since) >= delay);

@@ -54,15 +54,17 @@ impl<B: IoBackend> RemoteReader<B> {
         partition: &Rc<Partition<B>>,
         from: Offset,
     ) -> Lookup<(Range<Offset>, Bytes, Option<Key>)> {
-        let (catalog, object) = (Catalog::of(&self.0, partition), self.object_at(partition, from)?);
-        let (index, key) =
-            (catalog.index(object)?, |blocks| (partition.raft_group(), object.name, Some(place_of(blocks))));
+        let catalog = Catalog::of(&self.0, partition);
+        let object = self.object_at(partition, from)?;
+        let index = catalog.index(object)?;
+        let key = |blocks| (partition.raft_group(), object.name, Some(place_of(blocks)));
         let found = self
             .spans(&index.blocks)
             .find_map(|span| Some((span, span.iter().position(|block| block.end > from)?)));
         let (span, at) = found.ok_or_else(|| unlisted(partition, from))?;
         let (blocks, at) = if self.0.cache.has(key(span)) { (span, at) } else { (&span[at..=at], 0) };
-        let (block, end) = (blocks[at], place_of(&blocks[..=at]).1);
+        let block = blocks[at];
+        let end = place_of(&blocks[..=at]).1;
         let bytes = catalog.blocks(object, blocks, false)?.slice(end - block.bytes as usize..end);
         let base = index.blocks.iter().map(|block| block.end).take_while(|end| *end <= from).last();
         Ok((base.unwrap_or(object.base)..block.end, bytes, (at + 1 == blocks.len()).then(|| key(blocks))))
@@ -88,7 +90,8 @@ impl<B: IoBackend> RemoteReader<B> {
             }
         }
         if bytes_max >= SEQUENTIAL_BYTES_MIN {
-            let (cost, now) = (bytes.len().max(REQUEST_BYTES_MIN), self.0.shard.backend.now());
+            let cost = bytes.len().max(REQUEST_BYTES_MIN);
+            let now = self.0.shard.backend.now();
             let window = self.0.paces.window(partition.raft_group(), block.clone(), cost, now);
             let _ = self.read_ahead(partition, block.end, window);
             if let Some(entry) = entry.filter(|_| taken.end == bytes.len()) {
@@ -155,11 +158,9 @@ impl<B: IoBackend> RemoteReader<B> {
     ) -> Result<Option<Offset>> {
         self.0
             .wait(|| {
-                let (catalog, mut from, end) = (
-                    Catalog::of(&self.0, partition),
-                    from.max(partition.log_start()),
-                    partition.remote().local_start(),
-                );
+                let catalog = Catalog::of(&self.0, partition);
+                let mut from = from.max(partition.log_start());
+                let end = partition.remote().local_start();
                 while from < end
                     && catalog.summary.is_some_and(|all| all.max_timestamp >= time)
                     && let Some(object) =

@@ -118,7 +118,8 @@ impl<B: IoBackend> TieredReplica<B> {
                     .to_owned(),
             );
         }
-        let (leadership, state) = (self.leadership.borrow(), self.context.claim().state);
+        let leadership = self.leadership.borrow();
+        let state = self.context.claim().state;
         let is_overdue = state.is_copy() || self.now().since(leadership.since) > CLAIM_TIMEOUT;
         leadership
             .retries
@@ -129,7 +130,8 @@ impl<B: IoBackend> TieredReplica<B> {
 
     /// Whether acknowledged records are known to be unreadable because of the store.
     pub(super) fn is_unreadable(&self) -> bool {
-        let (remote, reachability) = (self.partition.remote(), &self.context.node.borrow().reachability);
+        let remote = self.partition.remote();
+        let reachability = &self.context.node.borrow().reachability;
         !self.auditor.findings().lost(&self.partition).is_empty()
             || (remote.has_records() && reachability.is_cut_off())
             || (remote.awaits_adoption() && self.problem(|_| true).is_some())
@@ -151,8 +153,8 @@ impl<B: IoBackend> TieredReplica<B> {
     pub(super) fn report(&self) -> TierReport {
         let alone = self.is_alone().then(|| shared_store::PROBLEM.to_owned());
         let is_detached = self.context.claim().state == ClaimState::Detached;
-        let (remote, upload) =
-            (self.partition.remote(), self.problem(|_| true).or(alone).filter(|_| !is_detached));
+        let remote = self.partition.remote();
+        let upload = self.problem(|_| true).or(alone).filter(|_| !is_detached);
         let loss = self.auditor.loss().map(|error| error.message);
         let cut_off = || self.is_unreadable().then(|| "its leader cannot use the object store".to_owned());
         let read = self
@@ -214,7 +216,9 @@ impl<B: IoBackend> TieredReplica<B> {
     }
 
     async fn measure(&self) {
-        let (segments, end, shard) = (self.segments(), self.partition.remote().end(), &self.context.shard);
+        let segments = self.segments();
+        let end = self.partition.remote().end();
+        let shard = &self.context.shard;
         let prefix =
             segments.deleted_prefix(&shard.backend, shard.log.budget(), end, self.uploaded.get().1).await;
         let bytes = segments.retained_bytes(end, prefix.unwrap_or_default());
@@ -243,15 +247,17 @@ impl<B: IoBackend> TieredReplica<B> {
 
     /// `None` once the conditions have changed.
     fn due_work(&self) -> Option<Vec<Work>> {
-        let (partition, view, leadership) =
-            (&self.partition, self.context.shard.view(), self.leadership.borrow());
-        let (remote, Conditions { term, state: claim_state, .. }) =
-            (partition.remote(), &leadership.conditions);
+        let partition = &self.partition;
+        let view = self.context.shard.view();
+        let leadership = self.leadership.borrow();
+        let remote = partition.remote();
+        let Conditions { term, state: claim_state, .. } = &leadership.conditions;
         remote
             .check_leads(*term)
             .ok()
             .filter(|()| leadership.conditions == self.conditions() && !self.context.shard.is_closing())?;
-        let (topic, state) = (view.topic_by_id(partition.topic())?, remote.state());
+        let topic = view.topic_by_id(partition.topic())?;
+        let state = remote.state();
         let is_used = topic.settings.is_tiered() || state.manifest.is_some();
         if is_used && topic.settings.deletes_remote_records() && view.version() > state.metadata_version {
             return Some(vec![Work::Disable]);
@@ -286,7 +292,8 @@ impl<B: IoBackend> TieredReplica<B> {
     }
 
     fn is_upload_due(&self, empty_to: Offset) -> bool {
-        let (limits, end) = (&self.context.shard.limits, self.partition.remote().end());
+        let limits = &self.context.shard.limits;
+        let end = self.partition.remote().end();
         self.partition.last_stable_offset() > end.max(empty_to)
             && (self.pending_bytes() as usize >= limits.tiering_object_bytes
                 || self.backlog.borrow().age(self.now(), end)
@@ -316,7 +323,8 @@ impl<B: IoBackend> TieredReplica<B> {
                     error = error
                 );
             }
-            let (mut leadership, has_succeeded) = (self.leadership.borrow_mut(), error.is_none());
+            let mut leadership = self.leadership.borrow_mut();
+            let has_succeeded = error.is_none();
             // Failed attempts leave garbage at any offset.
             if leadership.retries.record(work, error, self.now()) && has_succeeded && work != Work::Sweep {
                 leadership.sweep_at = self.now();
@@ -336,7 +344,9 @@ impl<B: IoBackend> TieredReplica<B> {
     }
 
     async fn carry_out(&self, work: Work) -> Result<()> {
-        let (context, partition, leadership) = (&self.context, &self.partition, &self.leadership);
+        let context = &self.context;
+        let partition = &self.partition;
+        let leadership = &self.leadership;
         match work {
             Work::Refuse => {
                 let message =
@@ -358,7 +368,8 @@ impl<B: IoBackend> TieredReplica<B> {
                 self.begin()?.move_local_start(to).await?;
             }
             Work::Upload => {
-                let (end, stable) = (partition.remote().end(), partition.last_stable_offset());
+                let end = partition.remote().end();
+                let stable = partition.last_stable_offset();
                 let bytes = (self.pending_bytes() as usize + BACKFILL_CHUNK_BYTES)
                     .min(context.shard.limits.tiering_object_bytes);
                 Box::pin(self.begin()?.extend(Some(bytes))).await?;
@@ -380,7 +391,8 @@ impl<B: IoBackend> TieredReplica<B> {
     }
 
     async fn repair(&self) -> Result<()> {
-        let (_turn, mut findings) = (self.auditor.exclude().await, self.auditor.findings());
+        let _turn = self.auditor.exclude().await;
+        let mut findings = self.auditor.findings();
         if self.partition.remote().manifest().is_none_or(|current| current.name != findings.audited) {
             findings = self.auditor.refresh(Depth::Name).await?;
         }
@@ -399,7 +411,9 @@ impl<B: IoBackend> TieredReplica<B> {
     }
 
     async fn collect(&self, work: Work) -> Result<()> {
-        let (context, partition, leadership) = (&self.context, &self.partition, &self.leadership);
+        let context = &self.context;
+        let partition = &self.partition;
+        let leadership = &self.leadership;
         let state = partition.remote().state();
         if collector::delete_old_manifests(context, partition).await? {
             leadership.borrow_mut().has_adopted = false;
@@ -411,8 +425,8 @@ impl<B: IoBackend> TieredReplica<B> {
             .manifest
             .and_then(|manifest| manifest.oldest)
             .map_or(Offset(u64::MAX), |oldest| oldest.base);
-        let (cursor, is_swept) =
-            (leadership.borrow().sweep_cursor.clone(), leadership.borrow().collected.1 == first);
+        let cursor = leadership.borrow().sweep_cursor.clone();
+        let is_swept = leadership.borrow().collected.1 == first;
         let rest = match work {
             Work::Sweep => collector::sweep(context, partition, &cursor, Offset(u64::MAX)).await,
             _ if is_swept => Ok(None),
@@ -431,7 +445,8 @@ impl<B: IoBackend> TieredReplica<B> {
         }
         // A long deletion continues between uploads.
         if let Some(cursor) = rest {
-            (leadership.sweep_at, leadership.sweep_cursor) = (self.now().plus(SWEEP_PAUSE), cursor);
+            leadership.sweep_at = self.now().plus(SWEEP_PAUSE);
+            leadership.sweep_cursor = cursor;
         }
         Ok(())
     }

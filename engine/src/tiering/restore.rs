@@ -52,7 +52,8 @@ impl<B: IoBackend> Restores<B> {
 
     /// Starts a restore unless it runs, and returns its progress. Its result or its error is returned once.
     pub fn poll(&self, request: &RestoreRequest) -> Result<(RestoreProgress, Option<RestoredTopic>)> {
-        let (context, mut running) = (&self.context, self.running.borrow_mut());
+        let context = &self.context;
+        let mut running = self.running.borrow_mut();
         running.retain(|name, old| {
             *name != request.new_name || old.request == *request || old.result.borrow().is_none()
         });
@@ -139,7 +140,8 @@ impl<B: IoBackend> Restore<B> {
                 self.retry(async || self.target.list_all(&keys.manifests, ObjectName::parse).await).await?;
             stamp = earlier.last().map_or(stamp, |last| last.stamp.max(stamp));
             stamp.sequence = stamp.sequence.saturating_add(1);
-            (partition.manifest.partitions, partition.manifest.settings) = (count, settings.clone());
+            partition.manifest.partitions = count;
+            partition.manifest.settings = settings.clone();
             let new_name =
                 || ObjectName { stamp, random: self.context.shard.backend.entropy() }.with_tag(RESTORED_TAG);
             while let Some((extent, page)) =
@@ -170,8 +172,9 @@ impl<B: IoBackend> Restore<B> {
 
     /// The only topic that matches.
     async fn find_topic(&self) -> Result<ArchivedTopic> {
-        let (RestoreRequest { name, from, id: wanted, .. }, mut found, mut copies) =
-            (&self.request, Vec::new(), Vec::new());
+        let RestoreRequest { name, from, id: wanted, .. } = &self.request;
+        let mut found = Vec::new();
+        let mut copies = Vec::new();
         for cluster in uuids(self.source.folders("").await?) {
             let all = ArchivedTopic::find(&self.source, cluster, name).await?;
             for topic in all
@@ -230,8 +233,8 @@ impl<B: IoBackend> Restore<B> {
         &self,
         topic: &ArchivedTopic,
     ) -> Result<(Vec<ArchivedPartition>, TopicSettings)> {
-        let (mut all, mut count) =
-            (Vec::new(), topic.partitions.iter().max().map_or(0, |last| last.saturating_add(1)));
+        let mut all = Vec::new();
+        let mut count = topic.partitions.iter().max().map_or(0, |last| last.saturating_add(1));
         while let Some(number) = Some(all.len() as u32).filter(|number| *number < count) {
             if count > TOPIC_PARTITIONS_MAX {
                 return Err(refusal(format!("{} has an invalid partition count", topic.folder)));
@@ -286,7 +289,8 @@ impl<B: IoBackend> Restore<B> {
 
     /// The id of an unfinished copy, or a new one.
     async fn target_id(&self, note: &str) -> Result<TopicId> {
-        let (backend, view) = (&self.context.shard.backend, self.context.shard.view());
+        let backend = &self.context.shard.backend;
+        let view = self.context.shard.view();
         let is_unused = |id: &TopicId| view.tiering().is_some_and(|tiering| !tiering.topics.contains_key(id));
         let noted = uuids(self.target.list(note, "").await?).map(TopicId).find(is_unused);
         let id = TopicId::from_random(

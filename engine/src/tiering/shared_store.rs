@@ -65,8 +65,8 @@ impl SharedStoreCheck {
         client: &StoreClient<B>,
     ) -> Result<()> {
         self.heartbeats += 1;
-        let (node, is_due) =
-            (context.node.borrow().clone(), self.heartbeats.is_multiple_of(HEARTBEATS_PER_CHECK));
+        let node = context.node.borrow().clone();
+        let is_due = self.heartbeats.is_multiple_of(HEARTBEATS_PER_CHECK);
         if !is_due && node.sharing.is_confirmed.load(Relaxed) {
             return Ok(());
         }

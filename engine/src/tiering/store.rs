@@ -144,8 +144,8 @@ impl<B: IoBackend> StoreClient<B> {
 
     /// Writes an object, and reads its last part back.
     pub(super) async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<()> {
-        let (bytes, last) =
-            (parts.iter().map(|part| part.len() as u64).sum(), parts.last().cloned().unwrap_or_default());
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        let last = parts.last().cloned().unwrap_or_default();
         self.call(Request::Write, key, bytes, |store, _| store.put(&self.url, key, parts)).await?;
         self.node.traffic.count_bytes(Request::Write, bytes);
         match self.get(key, Some(bytes - last.len() as u64..bytes)).await? == last {
@@ -201,7 +201,8 @@ impl<B: IoBackend> StoreClient<B> {
     async fn check_blocks(&self, key: &str, blocks: &[Block], bytes: Bytes) -> Result<Bytes> {
         let mut rest = &bytes[..];
         for block in blocks {
-            let (stored, mut crc) = (rest.split_off(..block.bytes as usize), 0);
+            let stored = rest.split_off(..block.bytes as usize);
+            let mut crc = 0;
             for slice in stored.unwrap_or_default().chunks(CHECKSUM_SLICE_BYTES) {
                 crc = crc32c::crc32c_append(crc, slice);
                 self.backend.yield_now().await;
@@ -228,7 +229,8 @@ impl<B: IoBackend> StoreClient<B> {
         folder: &str,
         parse: fn(&str) -> Option<T>,
     ) -> Result<Vec<(T, u64)>> {
-        let (mut all, mut after) = (Vec::new(), String::new());
+        let mut all = Vec::new();
+        let mut after = String::new();
         loop {
             let mut names = self.list_sized(folder, &after).await?;
             all.extend(names.iter().filter_map(|(name, bytes)| Some((parse(name)?, *bytes))));
@@ -312,7 +314,8 @@ impl<B: IoBackend> StoreClient<B> {
 
     /// Checks that this node may write, list and delete.
     pub async fn check_rights(&self) -> Result<()> {
-        let (folder, name) = (format!("{}/probes", self.cluster), format!("{:016x}", self.backend.entropy()));
+        let folder = format!("{}/probes", self.cluster);
+        let name = format!("{:016x}", self.backend.entropy());
         self.put(&format!("{folder}/{name}"), vec![name.clone().into()]).await?;
         let listed = self.list(&folder, "").await;
         self.delete(&folder, std::slice::from_ref(&name)).await?;

@@ -69,12 +69,16 @@ impl<B: IoBackend> Tasks<B> {
         number: u64,
         task: &Task,
     ) -> Option<TaskResult> {
-        let (shard, mut running) = (&self.context.shard, self.running.borrow_mut());
+        let shard = &self.context.shard;
+        let mut running = self.running.borrow_mut();
         let one = running.entry((number, replica.partition.raft_group())).or_insert_with(|| {
-            let (this, task, result) = (self.clone(), task.clone(), Rc::new(OnceCell::new()));
+            let this = self.clone();
+            let task = task.clone();
+            let result = Rc::new(OnceCell::new());
             let shared = result.clone();
             shard.spawn(async move {
-                let (shard, mut run) = (&this.context.shard, Box::pin(this.run(&replica, task)));
+                let shard = &this.context.shard;
+                let mut run = Box::pin(this.run(&replica, task));
                 while Rc::strong_count(&shared) > 1 && shared.get().is_none() && !shard.is_closing() {
                     if let Ok(result) = timeout(&shard.backend, Duration::from_secs(1), &mut run).await {
                         shared.get_or_init(|| {
@@ -93,7 +97,8 @@ impl<B: IoBackend> Tasks<B> {
     }
 
     async fn run(&self, replica: &TieredReplica<B>, task: Task) -> Result<TaskResult, String> {
-        let (auditor, partition) = (&replica.auditor, &replica.partition);
+        let auditor = &replica.auditor;
+        let partition = &replica.partition;
         replica.retry_now();
         match task {
             Task::Verify(checksums) => {
@@ -116,7 +121,8 @@ impl<B: IoBackend> Tasks<B> {
             }
             Task::Compare(url) => {
                 let findings = self.compare(auditor, &url).await.map_err(|error| error.message)?;
-                let (mut lost, known) = (findings.lost(partition), auditor.findings().lost(partition));
+                let mut lost = findings.lost(partition);
+                let known = auditor.findings().lost(partition);
                 lost.retain(|range| {
                     !known.iter().any(|known| known.start <= range.start && range.end <= known.end)
                 });

@@ -55,7 +55,8 @@ impl CompactionOrder {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<CompactionOrder> {
-        let (up_to, horizon) = (Offset(reader.u64()?), Offset(reader.u64()?));
+        let up_to = Offset(reader.u64()?);
+        let horizon = Offset(reader.u64()?);
         if horizon > up_to {
             return Err(reader.malformed("the tombstone horizon is above the end of the compacted range"));
         }
@@ -122,7 +123,8 @@ impl CompactionOrders {
             return Err(reader.malformed("it lists too many compaction passes"));
         }
         for _ in 0..count {
-            let (up_to, finished) = (Offset(reader.u64()?), UnixMillis(reader.i64()?));
+            let up_to = Offset(reader.u64()?);
+            let finished = UnixMillis(reader.i64()?);
             if up_to <= orders.finished_to() || up_to > orders.latest.up_to {
                 return Err(reader.malformed("its compaction passes are out of order"));
             }

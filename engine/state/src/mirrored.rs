@@ -197,7 +197,8 @@ impl MirroredState {
             log_start: Offset(reader.u64()?),
             synced_at: UnixMillis(reader.i64()?),
             last: reader.option(|reader| {
-                let (base_offset, next_offset) = (Offset(reader.u64()?), Offset(reader.u64()?));
+                let base_offset = Offset(reader.u64()?);
+                let next_offset = Offset(reader.u64()?);
                 Ok(Fingerprint { base_offset, next_offset, digest: reader.option(Reader::u32)? })
             })?,
             copy_end: reader.option(Reader::u64)?.map(Offset),

@@ -57,7 +57,8 @@ mod tests {
     #[test]
     fn a_gap_counts_as_no_records_whether_or_not_its_start_is_known() {
         let count = |gaps: &OffsetGaps, start, end| gaps.count(Offset(start)..Offset(end));
-        let (known, unknown) = (OffsetGaps(vec![(Offset(10), Offset(OFFSET_STEP))]), OffsetGaps::default());
+        let known = OffsetGaps(vec![(Offset(10), Offset(OFFSET_STEP))]);
+        let unknown = OffsetGaps::default();
         assert_eq!(
             [4, 10, 25, OFFSET_STEP + 1].map(|start| count(&known, start, OFFSET_STEP + 2)),
             [8, 2, 2, 1]

@@ -103,9 +103,11 @@ pub fn split(bytes: &Bytes) -> Result<PartitionSnapshot> {
     }
     let mut reader = Reader::new(bytes, READING);
     reader.u16()?;
-    let (mut snapshot, mut previous) = (PartitionSnapshot::default(), 0);
+    let mut snapshot = PartitionSnapshot::default();
+    let mut previous = 0;
     for _ in 0..reader.u32()? {
-        let (tag, len) = (reader.u16()?, reader.u32()? as usize);
+        let tag = reader.u16()?;
+        let len = reader.u32()? as usize;
         if tag <= std::mem::replace(&mut previous, tag) || len == 0 {
             return Err(reader.malformed("a part is empty or out of order"));
         }

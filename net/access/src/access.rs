@@ -113,7 +113,8 @@ impl<B: IoBackend> Access<B> {
     /// `AuthenticationFailed`, `Timeout` or `Busy`, after which the connection must be closed.
     pub fn check_session(&self) -> Result<()> {
         let check = |session: &mut Session, tables: &SecurityTables| {
-            let (now, mode) = (self.now(), session.refresh(tables));
+            let now = self.now();
+            let mode = session.refresh(tables);
             if session.is_revoked(tables) {
                 return Err(session.revocation());
             }

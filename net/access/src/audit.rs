@@ -64,8 +64,8 @@ pub(crate) struct AuditLog {
 impl AuditLog {
     fn is_repeat(&self, principal: &str, subject: &str, peer: SocketAddr, now: Mono) -> bool {
         let event = (principal, subject, peer.ip(), now.0 / REPEAT_INTERVAL.as_nanos() as u64);
-        let (hash, slots) =
-            (BuildHasherDefault::<DefaultHasher>::new().hash_one(event), self.recent.as_flattened());
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(event);
+        let slots = self.recent.as_flattened();
         slots[hash as usize % slots.len()].swap(hash, Relaxed) == hash
     }
 }
@@ -182,7 +182,8 @@ mod tests {
 
     #[test]
     fn the_first_line_of_a_window_reports_the_suppressed_ones() {
-        let (limiter, now) = (LogLimiter::default(), Mono(0));
+        let limiter = LogLimiter::default();
+        let now = Mono(0);
         assert_eq!([(); 5].map(|()| limiter.admit(2, now)), [Some(0), Some(0), None, None, None]);
         assert_eq!([(); 3].map(|()| limiter.admit(2, now.plus(WINDOW))), [Some(3), Some(0), None]);
     }

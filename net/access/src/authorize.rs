@@ -20,7 +20,8 @@ pub(crate) type Verdicts = BTreeSet<(TopicId, Operation)>;
 impl Session {
     /// Whether the ACLs allow an operation, whatever the mode. They apply only to clients that their listener accepts.
     fn has_right(&self, tables: &SecurityTables, operation: Operation, resource: Resource<'_>) -> bool {
-        let (resource_type, name) = (resource.resource_type(), resource.name());
+        let resource_type = resource.resource_type();
+        let name = resource.name();
         self.has_local_token()
             || (self.has_probe_token() && (operation, resource) == (Operation::Describe, Resource::Cluster))
             || (self.is_authenticated(tables)

@@ -171,7 +171,8 @@ impl<B: IoBackend> Access<B> {
             if session.login.mechanism.is_some_and(|first| first != mechanism) {
                 return Err(failed("a re-authentication must keep the mechanism; open a new connection"));
             }
-            (session.login.exchange, session.login.user) = (Some((mechanism, Expected::First)), None);
+            session.login.exchange = Some((mechanism, Expected::First));
+            session.login.user = None;
             Ok(())
         })?
     }
@@ -316,7 +317,8 @@ impl Session {
             [configured.filter(|lifetime| !lifetime.is_zero()), identity.expires.map(|at| at.since(now))];
         let lifetime = limits.into_iter().flatten().min().map(|lifetime| lifetime.min(LIFETIME_MAX));
         self.set_identity(Identity { expires: lifetime.map(|lifetime| now.plus(lifetime)), ..identity });
-        (self.login.mechanism, self.login.pending) = (Some(mechanism), None);
+        self.login.mechanism = Some(mechanism);
+        self.login.pending = None;
         if self.has_probe_token() {
             self.node.audit_repeated_login(self.principal(), mechanism.name(), self.peer, now);
         } else {

@@ -161,7 +161,8 @@ impl Session {
             if self.observations.len() >= REASONS_PER_CONNECTION_MAX {
                 self.observations.remove(0);
             }
-            let (principals, client_id) = (self.principals().to_owned(), self.client_id.clone());
+            let principals = self.principals().to_owned();
+            let client_id = self.client_id.clone();
             let key = Key { principals, address: self.host(), client_id, refusal };
             self.observations.push(self.node.observations.add(key));
         }

@@ -60,7 +60,8 @@ impl FromStr for PrincipalRules {
 
     fn from_str(text: &str) -> Result<PrincipalRules, String> {
         let is_separator = |char: char| char == ',' || char.is_whitespace();
-        let (mut rest, mut rules) = (text.trim_matches(is_separator), Vec::new());
+        let mut rest = text.trim_matches(is_separator);
+        let mut rules = Vec::new();
         while !rest.is_empty() || rules.is_empty() {
             let number = rules.len() + 1;
             rules.push(
@@ -143,7 +144,8 @@ mod tests {
 
     #[test]
     fn no_edit_of_a_rule_causes_a_panic_or_an_unusable_name() {
-        let (rules, mut mapped) = (r"RULE:(?<n>.)(.*?)\/?/${n}$21\$/L,DEFAULT", 0);
+        let rules = r"RULE:(?<n>.)(.*?)\/?/${n}$21\$/L,DEFAULT";
+        let mut mapped = 0;
         for (from, to) in
             (0..=rules.len()).flat_map(|at| [0, 1, 3].map(|cut| (at, rules.len().min(at + cut))))
         {

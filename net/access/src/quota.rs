@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn an_idle_client_gets_one_second_of_burst_and_no_more() {
-        let (buckets, now) = (QuotaBuckets::default(), Mono(0).plus(SECOND * 100));
+        let buckets = QuotaBuckets::default();
+        let now = Mono(0).plus(SECOND * 100);
         assert_eq!(buckets.charge(quota(7), 1000, now), Duration::ZERO);
         assert_eq!(buckets.charge(quota(7), 3000, now), SECOND * 3);
         assert_eq!(buckets.charge(quota(7), 0, now.plus(SECOND)), SECOND * 2);

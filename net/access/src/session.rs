@@ -262,7 +262,8 @@ impl Session {
             (Some(refusal), SecurityMode::Observe) => self.observe(refusal, now()),
             _ => {}
         }
-        (self.cache.is_admitted, self.is_in_use) = (true, true);
+        self.cache.is_admitted = true;
+        self.is_in_use = true;
         Ok(())
     }
 }

@@ -27,14 +27,17 @@ impl Substitution {
     /// As Java's `replaceFirst`, or as its `replaceAll`, which also replaces an empty match right after another match.
     pub(crate) fn apply(&self, name: &str) -> Option<String> {
         let name = name.as_bytes();
-        let (mut user, mut copied, mut from) = (Vec::new(), 0, 0);
+        let mut user = Vec::new();
+        let mut copied = 0;
+        let mut from = 0;
         while from <= name.len()
             && let Some(groups) = self.pattern.captures_at(name, from)
         {
             let whole = groups.get_match();
             user.extend(&name[copied..whole.start()]);
             self.expand(&groups, &mut user);
-            (copied, from) = (whole.end(), whole.end() + usize::from(whole.is_empty()));
+            copied = whole.end();
+            from = whole.end() + usize::from(whole.is_empty());
             if !self.is_global {
                 break;
             }
@@ -96,7 +99,8 @@ fn compile(pattern: &str) -> Result<Regex, String> {
 }
 
 fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
-    let (mut chars, mut pieces) = (text.chars().peekable(), Vec::new());
+    let mut chars = text.chars().peekable();
+    let mut pieces = Vec::new();
     let unknown =
         || "its replacement refers to a group that the pattern lacks; write a dollar sign as \\$".to_owned();
     while let Some(char) = chars.next() {

@@ -37,11 +37,13 @@ pub struct GroupSummary {
 
 /// The members and the lag of some groups.
 pub fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<GroupSummary>> {
-    let (topics, mut states, mut all) = (node_client.topics()?, BTreeMap::new(), Vec::new());
+    let topics = node_client.topics()?;
+    let mut states = BTreeMap::new();
+    let mut all = Vec::new();
     let mut gaps = BTreeMap::new();
     for name in names {
-        let (committed_offsets, ReadersReply { members, readers, is_group }) =
-            (committed_offsets(node_client, name)?.unwrap_or_default(), readers(node_client, name)?);
+        let committed_offsets = committed_offsets(node_client, name)?.unwrap_or_default();
+        let ReadersReply { members, readers, is_group } = readers(node_client, name)?;
         let assigned = assigned_topics(node_client, name, members.len())?;
         let read = consumed_partitions(&topics, &committed_offsets, &assigned, is_group);
         let mut new = node_client
@@ -82,7 +84,8 @@ pub fn offset_gaps(
     states: &BTreeMap<RaftGroupId, PartitionDescription>,
 ) -> Result<BTreeMap<RaftGroupId, OffsetGaps>> {
     let long = states.values().filter(|state| OffsetGaps::may_be_in(state.log_start..state.high_watermark));
-    let (long, mut all) = (Vec::from_iter(long.map(|state| state.group)), BTreeMap::new());
+    let long = Vec::from_iter(long.map(|state| state.group));
+    let mut all = BTreeMap::new();
     if node_client.require(FEATURE_GAPS).is_ok() {
         for some in long.chunks(HEALTH_PARTITIONS_MAX) {
             for one in node_client.call_node(&DescribeGapsRequest { raft_groups: some.to_vec() })?.partitions

@@ -83,7 +83,8 @@ impl Monitor {
     /// Blocks until every node has responded or timed out. Fails only if none responds.
     pub fn sample(&mut self) -> Result<Sample> {
         let (local, activity) = self.poll_seed()?;
-        let (first, known) = (node_id(&local), Cluster::of(view(&local)));
+        let first = node_id(&local);
+        let known = Cluster::of(view(&local));
         let others = known
             .nodes
             .iter()
@@ -155,7 +156,8 @@ fn poll_shards(address: &str, open: &mut Vec<RawConnection>, connect: &Connect<'
 
 impl NodeSample {
     fn read_shard(&mut self, connection: &mut RawConnection) -> Result<()> {
-        let (mut shard, mut next) = (ShardSample::default(), Some(0));
+        let mut shard = ShardSample::default();
+        let mut next = Some(0);
         while let Some(from) = next {
             let page = connection.call_node(&ActivityRequest { from })?;
             // A later release may have further kinds of entries.

@@ -71,7 +71,8 @@ fn is_transient(code: Code) -> bool {
 }
 
 fn with_retries<T>(timeout: Duration, mut call: impl FnMut() -> Result<T>) -> Result<T> {
-    let (began, mut is_noted) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut is_noted = false;
     loop {
         match call() {
             Err(error) if is_transient(error.code) && began.elapsed() < timeout => {
@@ -124,7 +125,8 @@ impl NodeClient {
 
     /// Sends a request to shard 0 with the latest protocol version. `None` if the node does not support it.
     pub fn call_if_supported<R: Request>(&mut self, request: &R) -> Result<Option<R::Reply>> {
-        let (timeout, connection) = (self.retry_timeout, self.latest_protocol()?);
+        let timeout = self.retry_timeout;
+        let connection = self.latest_protocol()?;
         (connection.hello().version >= VERSION_ORDERS)
             .then(|| with_retries(timeout, || connection.call(request)))
             .transpose()
@@ -138,7 +140,8 @@ impl NodeClient {
     /// Sends a request of a kind that is newer than release 0.1.0 to shard 0.
     pub fn call_node<R: node::Request>(&mut self, request: &R) -> Result<R::Reply> {
         self.require(node::FEATURE_SECURITY)?;
-        let (timeout, connection) = (self.retry_timeout, self.latest_protocol()?);
+        let timeout = self.retry_timeout;
+        let connection = self.latest_protocol()?;
         with_retries(timeout, || connection.call_node(request))
     }
 

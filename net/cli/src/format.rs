@@ -35,7 +35,8 @@ impl FromStr for Format {
             _ => {}
         }
         let text = unescaped(text);
-        let (mut pieces, mut rest) = (Vec::new(), text.strip_suffix('\n').unwrap_or(&text));
+        let mut pieces = Vec::new();
+        let mut rest = text.strip_suffix('\n').unwrap_or(&text);
         while let Some((before, after)) = rest.split_once('%') {
             let field =
                 after.chars().next().filter(|field| "tpokvshdT%".contains(*field)).ok_or_else(invalid)?;

@@ -123,7 +123,8 @@ pub unsafe extern "C" fn flumen_subscriber_position(
     // SAFETY: the header's contract.
     unsafe {
         handle::with(subscriber, |subscriber| {
-            let (out, partition) = (output(out)?, unsigned(partition, "the partition")?);
+            let out = output(out)?;
+            let partition = unsigned(partition, "the partition")?;
             let offset = subscriber.inner.position(topic_name(topic)?, partition, timeout(timeout_ms)?)?;
             out.write(offset.ok_or(Failure::Again)?.0 as i64);
             Ok(())
@@ -144,7 +145,8 @@ pub unsafe extern "C" fn flumen_subscriber_end_offset(
     // SAFETY: the header's contract.
     unsafe {
         handle::with(subscriber, |subscriber| {
-            let (out, partition) = (output(out)?, unsigned(partition, "the partition")?);
+            let out = output(out)?;
+            let partition = unsigned(partition, "the partition")?;
             let offset = subscriber.inner.end_offset(topic_name(topic)?, partition, timeout(timeout_ms)?)?;
             out.write(offset.ok_or(Failure::Again)?.0 as i64);
             Ok(())

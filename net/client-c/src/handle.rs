@@ -136,7 +136,8 @@ mod tests {
 
     #[test]
     fn a_concurrent_call_is_refused_and_a_panic_poisons_the_handle() {
-        let (mut handle, mut nested) = (std::ptr::null_mut(), FLUMEN_OK);
+        let mut handle = std::ptr::null_mut();
+        let mut nested = FLUMEN_OK;
         // SAFETY: the handle is freed last.
         unsafe {
             create(&mut handle, || Ok(7));

@@ -45,7 +45,8 @@ pub unsafe extern "C" fn flumen_subscriber_new(
     unsafe {
         handle::create(out, || {
             let config = handle::shared(config)?;
-            let (client, GroupSettings { start, out_of_range, .. }) = (config.client()?, &config.reading);
+            let client = config.client()?;
+            let GroupSettings { start, out_of_range, .. } = &config.reading;
             let mut inner = match (&config.group_id, config.subscription.clone()) {
                 (None, name) => client.subscriber(SubscriberSettings {
                     name,
@@ -227,8 +228,8 @@ pub unsafe extern "C" fn flumen_subscriber_commit_offset(
     // SAFETY: the header's contract.
     unsafe {
         handle::with(subscriber, |subscriber| {
-            let (partition, offset) =
-                (unsigned(partition, "the partition")?, Offset(unsigned(offset, "the offset")?));
+            let partition = unsigned(partition, "the partition")?;
+            let offset = Offset(unsigned(offset, "the offset")?);
             Ok(subscriber.inner.commit_offset(topic_name(topic)?, partition, offset)?)
         })
     }

@@ -74,8 +74,9 @@ async fn run_throughput(
     let client = Client::new(addr, Settings::default());
     let settings = [("queue", "true"), ("queue.order", "key")];
     client.admin()?.create_topic(queue, 1, &settings[..=usize::from(is_ordered)]).await?;
-    let (permits, accepted, mut tasks) =
-        (Arc::new(Semaphore::new(OPEN_MAX)), Arc::<AtomicUsize>::default(), JoinSet::new());
+    let permits = Arc::new(Semaphore::new(OPEN_MAX));
+    let accepted = Arc::<AtomicUsize>::default();
+    let mut tasks = JoinSet::new();
     for _ in 0..workers {
         let worker = client.worker(queue, WorkerSettings { records_max, ..WorkerSettings::default() })?;
         tasks.spawn(work(worker, permits.clone(), accepted.clone()));
@@ -93,7 +94,8 @@ async fn run_throughput(
         Ok(())
     });
     tokio::time::sleep(WARM_UP).await;
-    let (began, before) = (Instant::now(), accepted.load(Ordering::Relaxed));
+    let began = Instant::now();
+    let before = accepted.load(Ordering::Relaxed);
     if let Ok(Some(ended)) = tokio::time::timeout(time, tasks.join_next()).await {
         return ended.expect("no task panics");
     }
@@ -114,7 +116,8 @@ async fn work(mut worker: Worker, permits: Arc<Semaphore>, accepted: Arc<AtomicU
 }
 
 fn random_below(end: u64) -> impl FnMut() -> u64 {
-    let (hasher, mut count) = (RandomState::new(), 0_u64);
+    let hasher = RandomState::new();
+    let mut count = 0_u64;
     move || {
         count += 1;
         hasher.hash_one(count) % end
@@ -128,7 +131,8 @@ fn now_ms() -> i64 {
 async fn schedule(addr: &str, queue: &str, jobs: u32, period: Duration) -> Result<()> {
     let producer = Client::new(addr, Settings::default())
         .producer(ProducerSettings { batch_bytes: BATCH_BYTES, ..ProducerSettings::default() })?;
-    let (start, mut random) = (now_ms() + 10_000, random_below(period.as_millis() as u64));
+    let start = now_ms() + 10_000;
+    let mut random = random_below(period.as_millis() as u64);
     for first in (0..jobs).step_by(1000) {
         let send = |key| {
             let job = NewRecord::to(queue).key(format!("order-{key}")).value(Bytes::from_static(&VALUE));
@@ -142,7 +146,8 @@ async fn schedule(addr: &str, queue: &str, jobs: u32, period: Duration) -> Resul
 }
 
 fn schedule_distant(addr: &str, queue: &str, jobs: u32) -> Result<()> {
-    let (mut random, mut batches) = (random_below(29 * DAY_MS as u64), Vec::new());
+    let mut random = random_below(29 * DAY_MS as u64);
+    let mut batches = Vec::new();
     for first in (0..jobs).step_by(1000) {
         let mut batch = BatchBuilder::new(1 << 20, Compression::None)?;
         for key in (first..jobs).take(1000) {
@@ -169,9 +174,11 @@ fn schedule_distant(addr: &str, queue: &str, jobs: u32) -> Result<()> {
 
 async fn pass_through(addr: &str, queue: &str, megabytes: u32, reminders: u32) -> Result<()> {
     const OPEN_JOBS: u32 = 2000;
-    let (client, jobs, began) = (Client::new(addr, Settings::default()), 100 * megabytes, Instant::now());
-    let (permits, producer) =
-        (Arc::new(Semaphore::new(OPEN_JOBS as usize)), client.producer(ProducerSettings::default())?);
+    let client = Client::new(addr, Settings::default());
+    let jobs = 100 * megabytes;
+    let began = Instant::now();
+    let permits = Arc::new(Semaphore::new(OPEN_JOBS as usize));
+    let producer = client.producer(ProducerSettings::default())?;
     for _ in 0..4 {
         let worker =
             client.worker(queue, WorkerSettings { records_max: 500, ..WorkerSettings::default() })?;
@@ -195,13 +202,12 @@ async fn pass_through(addr: &str, queue: &str, megabytes: u32, reminders: u32) -
 }
 
 async fn lateness(addr: &str, queue: &str, workers: u32, jobs: usize) -> Result<()> {
-    let (client, (sender, mut receiver)) =
-        (Client::new(addr, Settings::default()), tokio::sync::mpsc::unbounded_channel());
+    let client = Client::new(addr, Settings::default());
+    let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
     for _ in 0..workers {
-        let (mut worker, sender) = (
-            client.worker(queue, WorkerSettings { records_max: 500, ..WorkerSettings::default() })?,
-            sender.clone(),
-        );
+        let mut worker =
+            client.worker(queue, WorkerSettings { records_max: 500, ..WorkerSettings::default() })?;
+        let sender = sender.clone();
         tokio::spawn(async move {
             while let Ok(jobs) = worker.acquire_batch().await {
                 for due in jobs.iter().filter_map(|job| {
@@ -264,7 +270,9 @@ impl Lane {
 
     /// The latency of a record's delivery to a waiting worker, and of its acknowledgement.
     fn work(&mut self) -> Result<[Duration; 2]> {
-        let (group, worker, first) = (self.group, 1, self.next);
+        let group = self.group;
+        let worker = 1;
+        let first = self.next;
         self.reader.send(&TakeRequest {
             groups: vec![group],
             worker,
@@ -272,7 +280,8 @@ impl Lane {
             bytes_max: 1 << 16,
             wait_ms: 10_000,
         })?;
-        let (delivered, began) = (self.produce(true)?, Instant::now());
+        let delivered = self.produce(true)?;
+        let began = Instant::now();
         self.next = first.plus(1);
         let settlements = vec![Settlement { first, end: self.next, verdict: Verdict::Accept }];
         self.reader.call(&SettleRequest { group, worker, settlements })?;
@@ -290,7 +299,8 @@ fn latency(addr: &str, name: &str, time: Duration) -> Result<()> {
         offset: Offset(0),
         credit_bytes: 1 << 16,
     })?;
-    let (began, mut rounds) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut rounds = Vec::new();
     while began.elapsed() < time {
         let [worker, accept] = queue.work()?;
         rounds.push([worker, accept, unread.produce(false)?, read.produce(true)?]);

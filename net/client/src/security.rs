@@ -97,7 +97,8 @@ impl Security {
         certificate: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Security> {
-        let (certificate, key) = (Pem::read(certificate.as_ref())?, Pem::read(key.as_ref())?);
+        let certificate = Pem::read(certificate.as_ref())?;
+        let key = Pem::read(key.as_ref())?;
         Security::with_tls(&Pem::read(ca.as_ref())?, Some((&certificate, &key)))
     }
 

@@ -132,7 +132,8 @@ impl Config {
 
     /// The constraints on the cluster settings: for each, whether it holds and the error message if not.
     pub(super) fn cluster_rules(&self) -> [(bool, String); 9] {
-        let (is_cluster, has_initial_cluster) = (self.peer.is_some(), !self.initial_cluster.is_empty());
+        let is_cluster = self.peer.is_some();
+        let has_initial_cluster = !self.initial_cluster.is_empty();
         let peer = AddressOrOff::literal(&self.peer);
         [
             (

@@ -92,8 +92,8 @@ mod tests {
         let mut limits = flumen_model::node::limits::Limits::production();
         limits.connections_per_address_max = 1;
         limits.connections_per_address_overrides = "10.0.0.2:2".parse().unwrap();
-        let (all, addresses) =
-            (ConnectionLimit::new(Arc::default(), &|_| 5), crate::ClientAddresses::default());
+        let all = ConnectionLimit::new(Arc::default(), &|_| 5);
+        let addresses = crate::ClientAddresses::default();
         let permits = [1, 1, 1, 2, 2, 2, 3].map(|host| {
             let client = IpAddr::from([10, 0, 0, host]);
             addresses.admit(all.try_acquire(client).unwrap(), client, &limits, flumen_io::Mono(0))
@@ -112,7 +112,8 @@ mod tests {
         let open = Arc::new(AtomicUsize::new(0));
         let [native, kafka] = [(); 2].map(|()| ConnectionLimit::new(open.clone(), &|_| 2));
         let client = IpAddr::from([127, 0, 0, 1]);
-        let (first, _second) = (native.try_acquire(client).unwrap(), kafka.try_acquire(client).unwrap());
+        let first = native.try_acquire(client).unwrap();
+        let _second = kafka.try_acquire(client).unwrap();
         assert!(native.try_acquire(client).is_none() && kafka.try_acquire(client).is_none());
         drop(first);
         assert!(kafka.try_acquire(client).is_some());

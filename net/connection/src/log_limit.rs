@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn a_noisy_client_is_logged_a_few_times_per_minute_and_hides_no_other() {
-        let (limit, start) = (LogLimit::default(), Mono(1));
+        let limit = LogLimit::default();
+        let start = Mono(1);
         let address = |host| IpAddr::from([10, 0, 0, host]);
         let logged = (0..100).filter_map(|n| limit.admit(start, address(1), &format!("reason {}", n / 10)));
         assert_eq!(logged.collect::<Vec<_>>(), [0, 9, 9, 9]);

@@ -82,12 +82,13 @@ mod tests {
     fn a_stream_of_large_frames_is_hardly_copied_however_it_arrives() {
         const FRAME: usize = 250_000;
         for read_bytes in [1_448, 65_536, usize::MAX] {
-            let (mut received, mut copied) = (BytesMut::new(), 0);
+            let mut received = BytesMut::new();
+            let mut copied = 0;
             for _ in 0..10 {
                 while received.len() < FRAME {
                     let missing = if received.is_empty() { 4 } else { FRAME - received.len() };
-                    let (before, allocation_min) =
-                        (received.as_ptr(), ReadPlan::allocation_after(FRAME, RECEIVE_BYTES));
+                    let before = received.as_ptr();
+                    let allocation_min = ReadPlan::allocation_after(FRAME, RECEIVE_BYTES);
                     ReadPlan { missing, trusted: FRAME, allocation_min }.reserve(&mut received);
                     copied += if received.as_ptr() == before { 0 } else { received.len() };
                     received.resize(received.len().saturating_add(read_bytes).min(received.capacity()), 0);

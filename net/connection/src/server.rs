@@ -130,7 +130,8 @@ fn finish_migration<P: Protocol, S: Server<P>>(server: &S, connection: Rc<P>, pe
 
 /// Aborts connections that are idle or stalled for too long, until the server is closed.
 pub async fn run_sweeper<P: Protocol, S: Server<P>>(server: Rc<S>) {
-    let (backend, connections) = (server.backend(), server.connections());
+    let backend = server.backend();
+    let connections = server.connections();
     while !connections.is_closing.get() {
         let interval = server.sweep_interval();
         let due = backend.now().plus(interval);
@@ -150,7 +151,8 @@ pub async fn run_sweeper<P: Protocol, S: Server<P>>(server: Rc<S>) {
 }
 
 fn has_timed_out<P: Protocol>(connection: &P, now: Mono, is_on_time: bool) -> bool {
-    let (transport, limits) = (connection.transport(), &connection.settings().limits);
+    let transport = connection.transport();
+    let limits = &connection.settings().limits;
     transport.is_write_stalled(now, limits)
         || (transport.is_idle(now, limits) && !connection.is_client_waiting())
         || connection.sweep(now, is_on_time)

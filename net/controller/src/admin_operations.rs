@@ -126,7 +126,8 @@ impl<B: IoBackend> ControllerService<B> {
     /// The progress of reassignments, once the reassignment manager has seen everything that is committed
     /// now.
     async fn progress(&self) -> Result<ReassignmentProgress> {
-        let (view, router) = (self.latest_metadata()?, self.router()?);
+        let view = self.latest_metadata()?;
+        let router = self.router()?;
         if !view.has_reassignments() {
             return Ok(ReassignmentProgress::default());
         }
@@ -137,10 +138,8 @@ impl<B: IoBackend> ControllerService<B> {
             {
                 let policy = LeaderPolicy::of(&view_now);
                 let is_not_preferred = |partition: &&Partition| {
-                    let (first, leader) = (
-                        policy.preferred(partition),
-                        router.leaders().of(partition.raft_group).and_then(|known| known.leader),
-                    );
+                    let first = policy.preferred(partition);
+                    let leader = router.leaders().of(partition.raft_group).and_then(|known| known.leader);
                     leader.is_some_and(|leader| leader != first.place())
                         && view_now.node(first.node).is_some_and(|node| !node.offline)
                 };
@@ -177,7 +176,8 @@ impl<B: IoBackend> ControllerService<B> {
                 let before = self.controller()?.view();
                 let raft_groups: Vec<_> = assignments.iter().map(|(raft_group, _)| *raft_group).collect();
                 self.change_topology(&TopologyChange::Assign(assignments).into()).await?;
-                let (after, mut grown) = (self.controller()?.view(), BTreeMap::new());
+                let after = self.controller()?.view();
+                let mut grown = BTreeMap::new();
                 for id in raft_groups {
                     self.reassignment_log.borrow_mut().assigned((&before, &after), id, Initiator::Operator);
                     if let Some(((old, _), (new, _))) = before.partition(id).zip(after.partition(id))

@@ -15,7 +15,8 @@ pub(crate) async fn collect<B: IoBackend>(
     shards: impl Iterator<Item = ShardAddress>,
 ) -> DriveReports {
     let send = |place: ShardAddress| {
-        let (backend, call) = (router.backend().clone(), router.call_node(place.0, place.1, DescribeDrive));
+        let backend = router.backend().clone();
+        let call = router.call_node(place.0, place.1, DescribeDrive);
         router
             .backend()
             .spawn(async move { Some((place, timeout(&backend, REPORT_TIMEOUT, call).await.ok()?.ok()?)) })

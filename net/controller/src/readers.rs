@@ -18,8 +18,9 @@ pub(crate) struct Readers {
 impl<B: IoBackend> ControllerService<B> {
     /// Handles [`ReaderHeartbeat`].
     pub async fn reader_heartbeat(self: Rc<Self>, heartbeat: ReaderHeartbeat) -> Result<u64> {
-        let (now, mut readers, name) =
-            (self.shard.backend().now(), self.readers.borrow_mut(), heartbeat.subscription);
+        let now = self.shard.backend().now();
+        let mut readers = self.readers.borrow_mut();
+        let name = heartbeat.subscription;
         if readers.swept.is_none_or(|swept| now.since(swept) >= READER_HEARTBEAT_INTERVAL) {
             readers.until.retain(|_, until| *until > now);
             readers.swept = Some(now);

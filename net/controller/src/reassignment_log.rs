@@ -107,7 +107,8 @@ impl ReassignmentLog {
         else {
             return;
         };
-        let (topic, original) = (topic.name.as_str(), &reassignment.original);
+        let topic = topic.name.as_str();
+        let original = &reassignment.original;
         if new.places() == *original {
             self.log(Event::Cancelled, (topic, old), original, initiator);
         } else {
@@ -158,7 +159,9 @@ impl ReassignmentLog {
         // The topic may have been deleted, or another controller may have finished the reassignment.
         self.initiators
             .retain(|id, _| view.partition(*id).is_some_and(|(_, one)| one.reassignment.is_some()));
-        (self.is_bulk, self.events, self.window_start) = (self.events > INFO_EVENTS_MAX, 0, None);
+        self.is_bulk = self.events > INFO_EVENTS_MAX;
+        self.events = 0;
+        self.window_start = None;
     }
 
     /// Logs an event for the reassignment of a partition from `original` to its target replicas.

@@ -113,12 +113,14 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let reports =
             ReplicaReports::collect(&self.router, view.nodes().iter().filter(|node| !node.offline), scope)
                 .await;
-        let (state, full) = (&mut self.state, reports.full(view));
+        let state = &mut self.state;
+        let full = reports.full(view);
         if state.full != full {
             state
                 .steps
                 .retain(|step| !budget::receivers(&step.from, &step.to).any(|node| full.contains(&node)));
-            (state.full, state.planned) = (full, None);
+            state.full = full;
+            state.planned = None;
         }
         reports
     }
@@ -157,8 +159,8 @@ impl<B: IoBackend> ReassignmentManager<B> {
             reassigning.iter().filter_map(|one| Some((one.raft_group, is_complete(view, one, &reports)?)));
         for chunk in completed.collect::<Vec<_>>().chunks(PARTITIONS_PER_COMMAND) {
             self.commit(TopologyChange::FinishReassignments(chunk.to_vec())).await?;
-            let (after, mut log) =
-                (self.service.controller()?.view(), self.service.reassignment_log.borrow_mut());
+            let after = self.service.controller()?.view();
+            let mut log = self.service.reassignment_log.borrow_mut();
             chunk.iter().for_each(|(raft_group, _)| log.finished((view, &after), *raft_group));
         }
         self.start_reassignments(view, &reassigning, &reports).await?;
@@ -167,8 +169,9 @@ impl<B: IoBackend> ReassignmentManager<B> {
 
     /// Determines which nodes are dead, and discards the plan if the set of nodes has changed.
     async fn check_nodes(&mut self, view: &MetadataView) -> Result<()> {
-        let (now, limits, state) =
-            (self.router.backend().now(), &self.service.shard.live().limits, &mut self.state);
+        let now = self.router.backend().now();
+        let limits = &self.service.shard.live().limits;
+        let state = &mut self.state;
         let offline = view.nodes().iter().filter(|node| node.offline);
         state.offline_since = offline
             .map(|node| (node.id, state.offline_since.get(&node.id).copied().unwrap_or(now)))
@@ -232,7 +235,9 @@ impl<B: IoBackend> ReassignmentManager<B> {
 
     /// Makes a plan, unless one is in progress or nothing has changed.
     async fn plan(&mut self, view: &MetadataView) {
-        let (now, limits, state) = (self.router.backend().now(), self.service.shard.limits(), &self.state);
+        let now = self.router.backend().now();
+        let limits = self.service.shard.limits();
+        let state = &self.state;
         let balances = state.shape.balance.is_some() && !state.has_balance && state.shape.awaited().is_none();
         let is_fresh = |(version, at): (u64, Mono)| {
             version == view.version()
@@ -253,7 +258,8 @@ impl<B: IoBackend> ReassignmentManager<B> {
         };
         // Usually there is nothing to do, and no reports are needed.
         let needed = self.compute(view, &input).await.steps;
-        (self.state.planned, self.state.leaderless) = (Some((view.version(), now)), 0);
+        self.state.planned = Some((view.version(), now));
+        self.state.leaderless = 0;
         if needed.is_empty() && !balances && input.full.is_empty() {
             return;
         }
@@ -300,7 +306,8 @@ impl<B: IoBackend> ReassignmentManager<B> {
         if Rc::strong_count(&self.service.uncommitted_changes) > 1 {
             return Ok(());
         }
-        let (shard, PlanState { steps, full, shape, .. }) = (&self.service.shard, &mut self.state);
+        let shard = &self.service.shard;
+        let PlanState { steps, full, shape, .. } = &mut self.state;
         let mut budget = Budget::new(view, shard.live().limits.reassignment_bytes_max);
         for one in reassigning.iter().filter(|one| reports.leader(one.raft_group).is_some()) {
             let Some(PartitionReassignment { original, .. }) = one.reassignment.as_deref() else { continue };
@@ -311,8 +318,10 @@ impl<B: IoBackend> ReassignmentManager<B> {
                 budget.reserve(original, &to, bytes_left(one, reports));
             }
         }
-        let (latest, mut started) = (shard.require_controller()?.view(), Vec::new());
-        let (mut waiting, mut initiators) = (Vec::new(), Vec::new());
+        let latest = shard.require_controller()?.view();
+        let mut started = Vec::new();
+        let mut waiting = Vec::new();
+        let mut initiators = Vec::new();
         for step in steps.drain(..steps.len().min(PARTITIONS_PER_COMMAND)) {
             // An operator may have reassigned the partition since, or a drive may have filled up.
             let is_still_valid = |one: &Partition| {
@@ -334,8 +343,8 @@ impl<B: IoBackend> ReassignmentManager<B> {
             return Ok(());
         }
         self.commit(TopologyChange::Assign(started)).await?;
-        let (after, mut log) =
-            (self.service.controller()?.view(), self.service.reassignment_log.borrow_mut());
+        let after = self.service.controller()?.view();
+        let mut log = self.service.reassignment_log.borrow_mut();
         initiators.into_iter().for_each(|(id, initiator)| log.assigned((&latest, &after), id, initiator));
         Ok(())
     }

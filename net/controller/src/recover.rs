@@ -139,7 +139,8 @@ async fn force_reconfigurations<B: IoBackend>(
         (0..node.shards).map(move |shard| (id, ShardId(shard)))
     };
     let mut candidates = view.nodes().iter().filter(|node| node.is_eligible()).flat_map(shards).cycle();
-    let (mut by_survivor, mut empty) = (BTreeMap::<ShardAddress, Vec<_>>::new(), Vec::new());
+    let mut by_survivor = BTreeMap::<ShardAddress, Vec<_>>::new();
+    let mut empty = Vec::new();
     for (loss, survivor, unrecoverable) in losses {
         let name = PartitionName::in_view(view, loss.group);
         tracing::warn!(

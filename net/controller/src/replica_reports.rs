@@ -64,7 +64,8 @@ impl ReplicaReports {
     ) -> ReplicaReports {
         let places = nodes.flat_map(|node| (0..node.shards).map(|shard| (node.id, ShardId(shard))));
         let send = |(node, shard): ShardAddress| {
-            let (backend, call) = (router.backend().clone(), router.call_node(node, shard, scope));
+            let backend = router.backend().clone();
+            let call = router.call_node(node, shard, scope);
             (
                 (node, shard),
                 router.backend().spawn(async move { timeout(&backend, REPORT_TIMEOUT, call).await }),

@@ -180,14 +180,16 @@ mod tests {
 
     #[test]
     fn client_text_cannot_forge_a_log_line_or_control_a_terminal() {
-        let (file, name) = (Arc::new(tempfile::tempfile().unwrap()), "a\x1b[2J\nERROR forged");
+        let file = Arc::new(tempfile::tempfile().unwrap());
+        let name = "a\x1b[2J\nERROR forged";
         let log =
             tracing_subscriber::fmt().with_ansi(false).fmt_fields(text_fields()).with_writer(file.clone());
         tracing::subscriber::with_default(
             log.finish(),
             || tracing::warn!(group = %name, count = 7, "lost {name}"),
         );
-        let (mut file, mut text) = (&*file, String::new());
+        let mut file = &*file;
+        let mut text = String::new();
         file.rewind().and_then(|()| file.read_to_string(&mut text)).unwrap();
         assert_eq!(text.matches(char::is_control).collect::<String>(), "\n", "{text:?}");
         assert!(text.ends_with("forged count=7\n"), "{text:?}");

@@ -56,7 +56,8 @@ impl Backend {
             Backend::Plain => AnyMachine::Plain(PlainMachine::new(config)),
             #[cfg(feature = "glommio")]
             Backend::Glommio => {
-                let (CoreConfig { cpus, spin, dsync, .. }, probe_dir) = (config, directory.to_path_buf());
+                let CoreConfig { cpus, spin, dsync, .. } = config;
+                let probe_dir = directory.to_path_buf();
                 AnyMachine::Glommio(GlommioMachine::new(GlommioConfig { cpus, spin, dsync, probe_dir }))
             }
         }
@@ -128,7 +129,8 @@ pub(crate) fn for_tool(read_only: bool) -> Result<AnyMachine> {
     let cpu = *allowed_cpus()?
         .first()
         .ok_or_else(|| Error::new(Code::Unsupported, "this process is not allowed to use any CPU"))?;
-    let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
+    let spin = Duration::ZERO;
+    let dsync = DsyncMethod::ODsync;
     Ok(AnyMachine::Plain(PlainMachine::new(CoreConfig { cpus: vec![cpu], spin, dsync, read_only })))
 }
 

@@ -51,7 +51,8 @@ fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
     };
     let source = Source::choose(args.file.as_deref())?;
     let cut = if source.truncated { ", truncated to" } else { "" };
-    let (lines, bytes) = (units::counted(source.len(), "line"), units::bytes(source.bytes()));
+    let lines = units::counted(source.len(), "line");
+    let bytes = units::bytes(source.bytes());
     print_line(format!(
         "{:<12}{}{cut}: {lines}, {bytes}, produced repeatedly with numbered keys",
         "log", source.name

@@ -129,7 +129,8 @@ impl HttpAccess {
             let certificate = tls.client_certificate(chain);
             Ok::<_, Error>((stream, Client { peer, is_tls: true, certificate }))
         };
-        let (result, node) = (handshake.await, &self.security.config.node);
+        let result = handshake.await;
+        let node = &self.security.config.node;
         match &result {
             Ok(_) => node.counters.handshakes.add(1),
             Err(error) => {
@@ -179,10 +180,8 @@ impl HttpAccess {
         if is_enforcing && refusal == Refusal::Denied {
             node.counters.denials.add(1);
         }
-        let (caller, right) = (
-            (principal.as_deref().map_or(ANONYMOUS, user_of), client.peer),
-            (Operation::Describe, Resource::Cluster),
-        );
+        let caller = (principal.as_deref().map_or(ANONYMOUS, user_of), client.peer);
+        let right = (Operation::Describe, Resource::Cluster);
         node.audit_http_denial(caller, right, refusal.message(), is_enforcing, monotonic_now());
         if is_enforcing { Err(refusal) } else { Ok(()) }
     }
@@ -194,7 +193,8 @@ impl HttpAccess {
         client: &Client,
         authorization: Option<&HeaderValue>,
     ) -> std::result::Result<String, Refusal> {
-        let (node, peer) = (&self.security.config.node, client.peer);
+        let node = &self.security.config.node;
+        let peer = client.peer;
         let audit = |principal: &str, mechanism| {
             node.audit_repeated_login(principal, mechanism, peer, monotonic_now())
         };
@@ -233,9 +233,11 @@ impl HttpAccess {
             }
             Login::Bearer(token) => {
                 let verifier = node.verifier()?;
-                let (refresh, started) = (verifier.next_refresh(), Instant::now());
+                let refresh = verifier.next_refresh();
+                let started = Instant::now();
                 let verify = || {
-                    let (verifier, token) = (verifier.clone(), token.clone());
+                    let verifier = verifier.clone();
+                    let token = token.clone();
                     self.compute(move || verifier.verify_after(refresh, &token, now()))
                 };
                 let mut result = verify().await?;

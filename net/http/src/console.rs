@@ -178,7 +178,8 @@ async fn route(
             "the node is starting, or its console is busy; try again",
         );
     };
-    let (path, query) = (path.to_owned(), request.uri().query().unwrap_or_default().to_owned());
+    let path = path.to_owned();
+    let query = request.uri().query().unwrap_or_default().to_owned();
     let result = tokio::task::spawn_blocking(move || {
         // Held until the work ends, even if the browser has disconnected.
         let _permit = permit;

@@ -61,7 +61,9 @@ impl LagTracker {
         let metadata = reports.iter().find_map(|core| core.metadata.as_ref());
         let lag = |group: &GroupReport| {
             let mut by_topic = BTreeMap::new();
-            let (mut records, mut time, mut measured) = (0, Duration::ZERO, 0);
+            let mut records = 0;
+            let mut time = Duration::ZERO;
+            let mut measured = 0;
             for (key, committed) in next_offsets(group) {
                 // A topic that has since been deleted has no high watermark.
                 let (Some(partition), Some(known)) = (partitions.get(&key), self.ends.get(&key)) else {
@@ -149,8 +151,10 @@ mod tests {
 
     /// A node with one partition, and one group whose committed offset is 100.
     fn report(log_start: u64, high_watermark: u64) -> CoreReport {
-        let (topic, number) = (TopicId::INTERNAL, PartitionNumber(0));
-        let (log_start, high_watermark) = (Offset(log_start), Offset(high_watermark));
+        let topic = TopicId::INTERNAL;
+        let number = PartitionNumber(0);
+        let log_start = Offset(log_start);
+        let high_watermark = Offset(high_watermark);
         let shard = flumen_node::ShardReport {
             is_offline: false,
             stalls: Default::default(),
@@ -209,10 +213,12 @@ mod tests {
     #[test]
     fn partitions_without_a_commit_or_on_other_nodes_count_and_unknown_ones_are_reported() {
         let mut report = report(0, 100);
-        let (topic, group) = (TopicId::INTERNAL, &mut report.groups[0]);
-        (group.uncommitted, group.partitions) =
-            (vec![(topic, PartitionNumber(1)), (topic, PartitionNumber(2))], 3);
-        let (log_start, high_watermark) = (Offset(30), Offset(1030));
+        let topic = TopicId::INTERNAL;
+        let group = &mut report.groups[0];
+        group.uncommitted = vec![(topic, PartitionNumber(1)), (topic, PartitionNumber(2))];
+        group.partitions = 3;
+        let log_start = Offset(30);
+        let high_watermark = Offset(1030);
         report.remote_partitions =
             vec![PartitionEnd { topic, number: PartitionNumber(1), log_start, high_watermark }];
         let lag = LagTracker::default().observe(seconds(1), &[report]).remove(0);

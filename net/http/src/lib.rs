@@ -105,7 +105,8 @@ impl HttpServer {
             commit,
             ..HttpState::default()
         });
-        let (thread_state, tasks) = (state.clone(), runtime.handle().clone());
+        let thread_state = state.clone();
+        let tasks = runtime.handle().clone();
         std::thread::Builder::new()
             .name("http".to_owned())
             .spawn(move || {

@@ -102,7 +102,8 @@ impl Collector for Families {
         for family in &self.0 {
             // A family without samples is omitted, such as errors before the first one.
             let Some((_, first)) = family.rows.first() else { continue };
-            let (unit, kind) = (family.unit.as_ref(), first.metric_type());
+            let unit = family.unit.as_ref();
+            let kind = first.metric_type();
             let mut metric = encoder.encode_descriptor(family.name, family.help, unit, kind)?;
             for (labels, value) in &family.rows {
                 value.encode(metric.encode_family(labels)?)?;

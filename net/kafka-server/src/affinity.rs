@@ -38,7 +38,8 @@ impl CoreAffinity {
         } else if core == self.core {
             self.requests = self.requests.saturating_add(1);
         } else {
-            (self.core, self.requests) = (core, 1);
+            self.core = core;
+            self.requests = 1;
         }
     }
 

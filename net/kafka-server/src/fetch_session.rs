@@ -91,7 +91,8 @@ impl FetchSession {
 
     /// Gives the session an id for incremental requests, or with 0 takes it away.
     pub(crate) fn set_id(&mut self, id: i32) {
-        (self.id, self.epoch) = (id, 1);
+        self.id = id;
+        self.epoch = 1;
     }
 
     /// The approximate memory usage.

@@ -224,7 +224,9 @@ impl<B: IoBackend> RequestContext<B> {
 /// because the client that created them may use them here next. Returns after a timeout, since the
 /// metadata arrives eventually anyway.
 async fn wait_for_topic<B: IoBackend>(context: &RequestContext<B>, topic: &str, partitions: usize) {
-    let (backend, leaders, node) = (context.server.backend(), context.router().leaders(), context.setup.node);
+    let backend = context.server.backend();
+    let leaders = context.router().leaders();
+    let node = context.setup.node;
     let is_led = |partition: &Partition| {
         // A node may receive no leadership updates for a partition without a local replica.
         let known = leaders.of(partition.raft_group);

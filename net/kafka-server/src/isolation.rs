@@ -18,7 +18,8 @@ impl<B: IoBackend> Connection<B> {
         let is_isolated = required_raft_group(api)
             .is_some_and(|raft_group| self.context.router().leaders().is_unreachable(raft_group));
         if is_isolated && self.context.server.backend().now().since(self.opened) > GRACE {
-            let (peer, api) = (self.context.peer, api.row().name);
+            let peer = self.context.peer;
+            let api = api.row().name;
             tracing::debug!(%peer, api, "closed Kafka connection: this node cannot reach a majority");
             self.close();
         }

@@ -101,8 +101,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     async fn plan_read(&self, state: &mut ReadState, received: &[u8], missing: usize) -> ReadPlan {
-        let (bytes, budget) =
-            (received.len() + missing, self.context.server.budgets().receive_budget(api_of(received)));
+        let bytes = received.len() + missing;
+        let budget = self.context.server.budgets().receive_budget(api_of(received));
         let is_credible = received.len() >= RESERVE_AFTER_BYTES
             || (bytes <= 2 * state.last_frame_bytes && api_of(received).is_some());
         if bytes > RECEIVE_BYTES && is_credible && state.reservation.is_none() {
@@ -138,7 +138,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
         }
         // Kafka has no response for this and also closes the connection. Only the log tells the operator why.
         if error.code != Code::Closed {
-            let (peer, software) = (self.context.peer, self.context.software.borrow());
+            let peer = self.context.peer;
+            let software = self.context.software.borrow();
             tracing::info!(
                 target: "flumen_kafka_server::reader",
                 %peer,

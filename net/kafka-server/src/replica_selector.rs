@@ -23,7 +23,8 @@ impl<'a, B: IoBackend> ReplicaSelector<'a, B> {
     /// `None` if only leaders have ever served this consumer.
     pub(crate) fn new(context: &'a RequestContext<B>, rack: &str) -> Option<Self> {
         let view = (!rack.is_empty() && !context.router().is_alone()).then(|| context.view())?;
-        let (is_on, policy) = (view.settings().get(None, FOLLOWER_FETCH)? == "true", LeaderPolicy::of(&view));
+        let is_on = view.settings().get(None, FOLLOWER_FETCH)? == "true";
+        let policy = LeaderPolicy::of(&view);
         let mut near =
             Vec::from_iter(view.nodes().iter().filter(|node| node.rack == rack).map(|node| node.id));
         let is_in_rack = near.contains(&context.setup.node);

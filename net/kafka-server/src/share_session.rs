@@ -164,7 +164,8 @@ impl ShareSession {
             if !(0..=*last).contains(first) {
                 return invalid("an acknowledgement's first offset must be between 0 and its last offset");
             }
-            let (mut from, count) = (Offset(*first as u64), last.abs_diff(*first) + 1);
+            let mut from = Offset(*first as u64);
+            let count = last.abs_diff(*first) + 1;
             if ![1, count].contains(&(types.len() as u64)) {
                 return invalid("an acknowledgement must have one type, or one per record");
             }

@@ -99,7 +99,9 @@ impl FetchRequest {
         if version <= 14 {
             let _replica_id = reader.i32()?;
         }
-        let (wait_ms, bytes_min, bytes_max) = (reader.i32()?, reader.i32()?, reader.i32()?);
+        let wait_ms = reader.i32()?;
+        let bytes_min = reader.i32()?;
+        let bytes_max = reader.i32()?;
         let isolation = isolation_of(reader.i8()?);
         let session = if version >= 7 { SessionMode::read(&mut reader)? } else { SessionMode::Sessionless };
         topics.resize_with(reader.count(1)?.unwrap_or(0), FetchTopic::default);
@@ -124,7 +126,8 @@ pub fn isolation_of(level: i8) -> Isolation {
 
 impl SessionMode {
     fn read(reader: &mut Reader<'_>) -> Result<SessionMode> {
-        let (id, epoch) = (reader.i32()?, reader.i32()?);
+        let id = reader.i32()?;
+        let epoch = reader.i32()?;
         // A full fetch may name an existing session, which it closes.
         Ok(match epoch {
             0 => SessionMode::Create,

@@ -132,7 +132,8 @@ mod tests {
         // Without and with compact lengths.
         for version in [5, 7] {
             let header = Header { api: Api::OffsetFetch, version, correlation: 9 };
-            let (mut list, mut whole) = (EncodedList::new(header), Vec::new());
+            let mut list = EncodedList::new(header);
+            let mut whole = Vec::new();
             for count in [0, 1, 127, 10_000, 2] {
                 let partitions: Vec<_> = (0..count)
                     .map(|number| OffsetFetchResponsePartition::default().with_partition_index(number))

@@ -68,7 +68,8 @@ impl ProduceRequest {
     ) -> Result<ProduceRequest> {
         let mut reader = Reader::new(&body, header.api.is_flexible(header.version));
         let transactional_id = reader.text()?.map(str::to_owned);
-        let (acks, _timeout_ms) = (reader.i16()?, reader.i32()?);
+        let acks = reader.i16()?;
+        let _timeout_ms = reader.i32()?;
         let mut ranges = SmallVec::<[_; 32]>::new();
         topics.resize_with(reader.count(1)?.unwrap_or(0), ProduceTopic::default);
         for ProduceTopic { topic, partitions } in &mut topics {
@@ -125,7 +126,8 @@ pub fn encode_reply(
     throttle_ms: i32,
     spare: &mut BytesMut,
 ) -> Bytes {
-    let (version, flexible) = (header.version, header.api.is_flexible(header.version));
+    let version = header.version;
+    let flexible = header.api.is_flexible(header.version);
     let partitions: usize = topics.iter().map(|(_, partitions)| partitions.len()).sum();
     let mut out = std::mem::take(spare);
     out.reserve(64 + 64 * (topics.len() + partitions));

@@ -163,7 +163,8 @@ impl<'a> Reader<'a> {
     #[inline(never)]
     fn skip_fields(&mut self, count: usize) -> Result<()> {
         for _ in 0..self.charge(count, TAG_BYTES)? {
-            let (_tag, length) = (self.varint()?, self.varint()?);
+            let _tag = self.varint()?;
+            let length = self.varint()?;
             self.take(length as usize)?;
         }
         Ok(())

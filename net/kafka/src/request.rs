@@ -94,7 +94,9 @@ pub enum ParsedHeader<'a> {
 /// malformed header. Kafka closes the connection in both cases, since no response can be encoded.
 pub fn parse_header(frame: &[u8]) -> Result<ParsedHeader<'_>> {
     let mut reader = Reader::new(frame, false);
-    let (key, version, correlation) = (reader.i16()?, reader.i16()?, reader.i32()?);
+    let key = reader.i16()?;
+    let version = reader.i16()?;
+    let correlation = reader.i32()?;
     let Some(api) = Api::of_key(key) else {
         return Err(Error::new(Code::Unsupported, format!("API {key} version {version} is not supported")));
     };
@@ -132,7 +134,8 @@ pub fn client_id_of(frame: &[u8]) -> Option<&str> {
 /// # Errors
 /// [`Code::InvalidRequest`] when it is truncated, has too many elements, or is rejected by the codec.
 pub fn decode<R: Decodable>(header: Header, mut body: Bytes) -> Result<R> {
-    let (row, version) = (header.api.row(), header.version);
+    let row = header.api.row();
+    let version = header.version;
     assert!(!row.shape.is_empty(), "{} has a hand-written codec", row.name);
     let decoded = shape::check(&body, row.shape, version, header.api.is_flexible(version));
     let decoded = decoded.map_err(|error| error.message);

@@ -59,7 +59,8 @@ impl ShareRequest {
     /// # Errors
     /// [`flumen_model::Code::InvalidRequest`] when it is malformed.
     pub fn read(header: Header, body: &[u8]) -> Result<ShareRequest> {
-        let (reader, is_fetch) = (&mut Reader::new(body, true), header.api == Api::ShareFetch);
+        let reader = &mut Reader::new(body, true);
+        let is_fetch = header.api == Api::ShareFetch;
         let mut request = ShareRequest {
             group: reader.text()?.unwrap_or_default().to_owned(),
             member: reader.text()?.unwrap_or_default().to_owned(),
@@ -150,7 +151,8 @@ impl ShareReply {
     /// Returns the slices of the response, without the length prefix. `endpoints` lists the leaders that it
     /// names.
     pub fn finish(self, header: Header, endpoints: &[Endpoint<'_>]) -> Vec<Bytes> {
-        let (mut slices, is_fetch) = (Vec::new(), header.api == Api::ShareFetch);
+        let mut slices = Vec::new();
+        let is_fetch = header.api == Api::ShareFetch;
         let mut writer = Writer { out: BytesMut::with_capacity(256), flexible: true };
         put_header(header, &mut writer.out);
         writer.out.put_i32(self.throttle_ms);

@@ -44,12 +44,15 @@ impl<B: IoBackend> Fetcher<B> {
 
     /// Follows the metadata and the leaderships. Returns whether the shard has mirrored partitions.
     pub(crate) fn update(&self) -> bool {
-        let (shard, mut old) = (&self.context.shard, self.copies.take());
-        let (view, partitions) = (shard.view(), shard.jobs().mirrors.partitions());
+        let shard = &self.context.shard;
+        let mut old = self.copies.take();
+        let view = shard.view();
+        let partitions = shard.jobs().mirrors.partitions();
         if partitions.is_empty() && view.mirrors().is_empty() && self.readers.borrow().is_empty() {
             return false;
         }
-        let (mut copies, mut readers) = (self.copies.borrow_mut(), self.readers.borrow_mut());
+        let mut copies = self.copies.borrow_mut();
+        let mut readers = self.readers.borrow_mut();
         for partition in partitions.iter().filter(|partition| partition.is_serving()) {
             let Some((topic, link)) =
                 view.topic_by_id(partition.topic()).and_then(|topic| Some((topic, topic.link.as_ref()?)))
@@ -104,8 +107,8 @@ impl<B: IoBackend> Fetcher<B> {
 
     pub(crate) fn report(&self, raft_group: RaftGroupId, accept_loss: bool) -> Result<CopyReport> {
         let partition = self.context.shard.partition(raft_group)?;
-        let (end, state) =
-            (partition.readable_end()?, self.context.shard.jobs().mirrors.committed(&partition));
+        let end = partition.readable_end()?;
+        let state = self.context.shard.jobs().mirrors.committed(&partition);
         let mut report = CopyReport {
             log_start: partition.log_start(),
             end,

@@ -94,7 +94,8 @@ impl<B: IoBackend> Manager<B> {
 
     /// The client for the mirror's current definition.
     fn client(&self) -> Rc<SourceClient<B>> {
-        let (view, mut client) = (self.context.shard.view(), self.client.borrow_mut());
+        let view = self.context.shard.view();
+        let mut client = self.client.borrow_mut();
         if let Some(mirror) = view.mirror(self.id).filter(|mirror| !client.is_for(mirror)) {
             *client = Rc::new(SourceClient::new(&self.context, mirror));
         }
@@ -197,7 +198,8 @@ impl<B: IoBackend> Managers<B> {
 
     /// Starts and stops managers.
     pub(crate) fn update(&self) {
-        let (view, mut all) = (self.context.view().unwrap_or_default(), self.all.borrow_mut());
+        let view = self.context.view().unwrap_or_default();
+        let mut all = self.all.borrow_mut();
         if all.extract_if(.., |id, _| view.mirror(*id).is_none()).count() > 0 {
             self.context.publish(Vec::new());
         }
@@ -221,7 +223,8 @@ impl<B: IoBackend> Managers<B> {
             interrupt: Notify::new(),
         });
         let token = Rc::new(());
-        let (running, alive) = (manager.clone(), Rc::downgrade(&token));
+        let running = manager.clone();
+        let alive = Rc::downgrade(&token);
         drop(self.context.backend().spawn(async move { running.run(|| alive.strong_count() > 0).await }));
         (manager, token)
     }
@@ -237,7 +240,8 @@ impl<B: IoBackend> Managers<B> {
     }
 
     pub(crate) async fn handle(&self, operation: Operation) -> Result<Response> {
-        let (view, mut response) = (self.context.view()?, Response::default());
+        let view = self.context.view()?;
+        let mut response = Response::default();
         let mut shown = Vec::new();
         match &operation {
             Operation::List => shown.extend(view.mirrors().iter().map(|mirror| &mirror.name)),
@@ -304,7 +308,8 @@ impl<B: IoBackend> Managers<B> {
     }
 
     async fn delete(&self, name: &str, accept_loss: bool) -> Result<Response> {
-        let (manager, mut response) = (self.named(name)?, Response::default());
+        let manager = self.named(name)?;
+        let mut response = Response::default();
         if accept_loss {
             response = Box::pin(promotion::promote(&manager, &[], true)).await?;
         } else if manager.mirror()?.phase != MirrorPhase::Paused {

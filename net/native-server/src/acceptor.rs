@@ -214,7 +214,8 @@ impl<B: IoBackend> Acceptor<B> {
     }
 
     fn open_session(&self, link: &Link<B>) -> Option<Box<Session>> {
-        let (security, now) = (self.security.as_ref()?, self.shard.backend().now());
+        let security = self.security.as_ref()?;
+        let now = self.shard.backend().now();
         Some(Session::open(security, None, link.peer_addr(), link.is_tls(), link.client_certificate(), now))
     }
 

@@ -131,8 +131,9 @@ impl<B: IoBackend> RequestContext<B> {
     }
 
     fn check_right(&self, request: &CheckRightRequest) -> Result<()> {
-        let (access, operation, name) =
-            (&self.access, request.operation, request.name.as_deref().unwrap_or_default());
+        let access = &self.access;
+        let operation = request.operation;
+        let name = request.name.as_deref().unwrap_or_default();
         let resource = match request.resource_type {
             ResourceType::Topic => Topic(name),
             ResourceType::Group => Group(name),

@@ -32,14 +32,16 @@ impl<B: IoBackend> RequestContext<B> {
         calls: Calls<K>,
         request: fn(Vec<RaftGroupId>) -> R,
     ) -> Vec<(K, NodeId, Result<T>)> {
-        let (backend, view) = (self.shard.backend(), self.shard.view());
+        let backend = self.shard.backend();
+        let view = self.shard.view();
         let is_offline = |node| node != self.shard.node() && view.node(node).is_none_or(|node| node.offline);
         let send = |((node, shard), partitions): (ShardAddress, Vec<(K, RaftGroupId)>)| {
             let request = request(partitions.iter().map(|(_, raft_group)| *raft_group).collect());
             (node, partitions, (!is_offline(node)).then(|| self.router.call_node(node, shard, request)))
         };
         let sent: Vec<_> = calls.into_iter().map(send).collect();
-        let (until, mut results) = (backend.now().plus(NODE_TIMEOUT), Vec::new());
+        let until = backend.now().plus(NODE_TIMEOUT);
+        let mut results = Vec::new();
         for (node, partitions, call) in sent {
             let silent = |what| Err(Error::new(Code::NotReady, format!("node {node} {what}")));
             let response = match call {

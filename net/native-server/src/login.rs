@@ -48,7 +48,8 @@ impl<B: IoBackend> Connection<B> {
             }
         }
         let step = self.context.access.login_step(&self.context.router, &request.token).await?;
-        let (is_complete, session_lifetime_ms) = (step.is_complete, step.session_lifetime_ms());
+        let is_complete = step.is_complete;
+        let session_lifetime_ms = step.session_lifetime_ms();
         Ok(AuthenticateReply { token: step.response.into(), is_complete, session_lifetime_ms })
     }
 }

@@ -26,7 +26,8 @@ impl<B: IoBackend> Connection<B> {
         let mut validated =
             head.as_ref().map_or(Ok(()), |head| self.context.authorize_produce(head.raft_group));
         if let (Ok(head), Ok(())) = (&head, &validated) {
-            let (raft_group, batch) = (head.raft_group, &body[head.bytes()..]);
+            let raft_group = head.raft_group;
+            let batch = &body[head.bytes()..];
             self.context.traffic.received(&self.context.shard, raft_group, batch);
             let throttle_time = self.context.access.charge(QuotaKind::Produce, batch.len());
             if !throttle_time.is_zero() {
@@ -111,7 +112,8 @@ impl<B: IoBackend> Connection<B> {
             flumen_wire::Acks::None | flumen_wire::Acks::Leader => Acks::Leader,
             flumen_wire::Acks::Quorum => head.expected_offset(body).map_or(Acks::Quorum, Acks::Conditional),
         };
-        let (raft_group, batch) = (head.raft_group, body.split_off(head.bytes()));
+        let raft_group = head.raft_group;
+        let batch = body.split_off(head.bytes());
         let slot = self.reserve_response(FrameKind::Produce, correlation, Some(raft_group));
         let submitted = match self.context.remote_leader_or_redirect(raft_group) {
             None => {

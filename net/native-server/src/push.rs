@@ -369,7 +369,8 @@ impl<B: IoBackend> Connection<B> {
         self.pushing_bytes.set(self.pushing_bytes.get() + ahead);
         let this = self.clone();
         drop(self.context.shard.backend().spawn(async move {
-            let (end, mut has_records) = (partition.high_watermark(), false);
+            let end = partition.high_watermark();
+            let mut has_records = false;
             let mut sink = async |runs: &mut Vec<Bytes>| {
                 has_records |= !runs.is_empty();
                 while this.unsent_bytes() >= this.push_bytes_max() && !this.is_closed() {

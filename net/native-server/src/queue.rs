@@ -60,7 +60,8 @@ impl<B: IoBackend> Connection<B> {
         let holder = Holder { member: Member(request.worker), connection: self.context.id };
         let bytes_max =
             self.context.limit_to_fetch_quota((request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX));
-        let (bounds, mut cause) = ((request.records_max, bytes_max), None);
+        let bounds = (request.records_max, bytes_max);
+        let mut cause = None;
         let interruption = async { cause = Some(self.interruption(authorize).await) };
         let result =
             self.context.router.acquire_at(leader, raft_groups, holder, bounds, wait, interruption).await;
@@ -180,7 +181,8 @@ pub(crate) async fn count_jobs<B: IoBackend>(
         let statuses = if counts_held {
             let counted = context.router.call_node(node, shard, CountJobs(raft_groups.clone())).await;
             for (_, held) in counted.iter().flatten().flatten() {
-                (blocked, scheduled) = (blocked + held.blocked, scheduled + held.scheduled);
+                blocked = blocked + held.blocked;
+                scheduled = scheduled + held.scheduled;
             }
             counted.map(|all| all.into_iter().map(|one| one.map(|(status, _)| status)).collect())
         } else {

@@ -78,7 +78,8 @@ impl<B: IoBackend> flumen_connection::Server<Connection<B>> for Server<B> {
         let Handshake { correlation, hello, session } = handshake;
         let (version, _) = hello.negotiate().expect("the acceptor has validated the Hello");
         let features = hello.features & flumen_wire::node::FEATURES;
-        let (shard, router) = (self.shard.clone(), self.router.clone());
+        let shard = self.shard.clone();
+        let router = self.router.clone();
         let access = Access::new(shard.clone(), session, self.quota_buckets.clone(), &hello.client_id);
         let connection = Connection::new(transport, shard, router, access, (version, features));
         let reply = HelloReply {

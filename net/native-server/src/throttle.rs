@@ -20,7 +20,8 @@ impl<B: IoBackend> Connection<B> {
     /// Waits until `until`, unless the quota changes or the connection closes. Sharers of the quota cannot extend the
     /// wait, so they take turns. With `is_awaited`, the client is kept from timing out.
     pub(crate) async fn pause(&self, kind: QuotaKind, until: Mono, is_awaited: bool) {
-        let (backend, slice) = (self.context.shard.backend(), SLICE.as_nanos() as u64);
+        let backend = self.context.shard.backend();
+        let slice = SLICE.as_nanos() as u64;
         self.context.shard.flush();
         while backend.now() < until && !self.is_closed() && !self.context.access.throttle_time(kind).is_zero()
         {

@@ -243,9 +243,11 @@ fn accept_native<B: IoBackend>(
     channels: &Channels<B>,
     listener: &Rc<B::Listener>,
 ) -> Rc<Acceptor<B>> {
-    let (routes, to) = (router.clone(), channels.clone());
+    let routes = router.clone();
+    let to = channels.clone();
     let send = move |shard, handoff| to.send(routes.core_of(shard), CoreMessage::Serve(shard, handoff));
-    let (security, open) = (context.config.node_security(), context.open_connections.clone());
+    let security = context.config.node_security();
+    let open = context.open_connections.clone();
     let acceptor = Acceptor::new(first_shard.clone(), shards, security, open, send);
     let handle = context.handle.clone();
     drop(first_shard.backend().spawn(acceptor.clone().run(listener.clone(), move || handle.is_stopped())));
@@ -278,7 +280,9 @@ fn inboxes<B: IoBackend>(
 ) -> Vec<LocalQueue<MetadataUpdate>> {
     let inbox = |id: ShardId| {
         core_shards.inbox(id).cloned().unwrap_or_else(|| {
-            let (core, channels, queue) = (router.core_of(id), channels.clone(), LocalQueue::unbounded());
+            let core = router.core_of(id);
+            let channels = channels.clone();
+            let queue = LocalQueue::unbounded();
             let updates = queue.clone();
             drop(backend.spawn(async move {
                 while let Some(update) = updates.pop().await {

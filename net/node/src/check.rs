@@ -193,7 +193,8 @@ fn add_lost(
     journal_dir: &Path,
     end: Offset,
 ) {
-    let (name, raft_group) = (topic.name.to_string(), partition.raft_group);
+    let name = topic.name.to_string();
+    let raft_group = partition.raft_group;
     report.corruption.push(CorruptionReport {
         file: journal_dir.to_path_buf(),
         position: 0,

@@ -206,7 +206,8 @@ async fn open_shard<B: IoBackend>(
     router: &Rc<Router<B>>,
     channels: &Channels<B>,
 ) -> Result<RunningShard<B>> {
-    let (data, index) = (context.config.data.clone(), superblock.layout.directory_of(id));
+    let data = context.config.data.clone();
+    let index = superblock.layout.directory_of(id);
     let drive = DriveRecords::read(backend, data.all()).await?.state(index);
     if drive.has_failed {
         tracing::error!(shard = id.0, directory = %data.all()[index].display(),
@@ -258,7 +259,8 @@ async fn open_shard<B: IoBackend>(
         version: context.config.version,
     };
     let server = Server::new(shard.clone(), router.clone(), status, context.quota_buckets.clone());
-    let (incoming, inbox) = (LocalQueue::bounded(INCOMING_MAX), LocalQueue::unbounded());
+    let incoming = LocalQueue::bounded(INCOMING_MAX);
+    let inbox = LocalQueue::unbounded();
     drop(backend.spawn(server.clone().run(incoming.clone())));
     drop(backend.spawn(server.clone().run_sweeper()));
     let channels = channels.clone();

@@ -77,7 +77,8 @@ impl<B: IoBackend> NodeHeartbeats<B> {
         cores: usize,
         old_copies: Rc<OldCopyCheck<B>>,
     ) -> Rc<NodeHeartbeats<B>> {
-        let (backend, channels) = (backend.clone(), channels.clone());
+        let backend = backend.clone();
+        let channels = channels.clone();
         Rc::new(NodeHeartbeats {
             token_offset: backend.entropy(),
             backend,
@@ -127,7 +128,8 @@ impl<B: IoBackend> NodeHeartbeats<B> {
         self.old_copies.receive(node, &heartbeat.positions);
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(node).or_default();
-        (peer.token, peer.heard_at) = (heartbeat.token, self.backend.now());
+        peer.token = heartbeat.token;
+        peer.heard_at = self.backend.now();
         let was_silent = peer.confirmed_at.is_none_or(|at| peer.heard_at.since(at) > SILENCE_MAX);
         // Only the echo counts: a leader must notice that its followers no longer hear it before they elect another.
         let age = Duration::from_nanos(self.token().wrapping_sub(heartbeat.echo));
@@ -147,8 +149,8 @@ impl<B: IoBackend> NodeHeartbeats<B> {
         let contact = |(node, peer): (&NodeId, &Peer)| {
             (*node, NodeContact { heard_at: peer.heard_at, confirmed_at: peer.confirmed_at })
         };
-        let (nodes, cores_done) =
-            (self.peers.borrow().iter().map(contact).collect(), Arc::<AtomicUsize>::default());
+        let nodes = self.peers.borrow().iter().map(contact).collect();
+        let cores_done = Arc::<AtomicUsize>::default();
         let journals = self.old_copies.journals.clone();
         self.publish(&LivenessUpdate::Alive { nodes, cores_done: cores_done.clone(), journals });
         cores_done

@@ -116,7 +116,8 @@ impl<B: IoBackend> InquiryHandler<B> {
             return Err(Error::new(Code::Closed, "the node is shutting down"));
         };
         let controller = shard.require_controller()?;
-        let (view, id) = (controller.view(), identity.node.unwrap_or_default());
+        let view = controller.view();
+        let id = identity.node.unwrap_or_default();
         peers.discover(&self.cluster, &view, &identity, address.clone());
         if !view.is_cluster() || view.node(shard.node()).is_none_or(|own| own.peer_address().is_none()) {
             return Err(Error::new(Code::NotReady, "the node at that address is still starting"));
@@ -324,8 +325,8 @@ impl<B: IoBackend> Inquirer<B> {
     }
 
     fn removed(&self) -> String {
-        let (me, data) =
-            (self.peers.roster().me().node.unwrap_or_default(), self.context.config.data.display());
+        let me = self.peers.roster().me().node.unwrap_or_default();
+        let data = self.context.config.data.display();
         format!(
             "node {me} was removed from its cluster; to reuse this machine, empty {data} and any further data \
              directory, and start it with --join. After `flumen cluster recover`, they may have the only copy of lost records"

@@ -35,7 +35,8 @@ impl<B: IoBackend> KafkaFrontend<B> {
         router: &Rc<Router<B>>,
         channels: &Channels<B>,
     ) -> KafkaFrontend<B> {
-        let (backend, channels) = (shard.backend(), channels.clone());
+        let backend = shard.backend();
+        let channels = channels.clone();
         let migrate = move |core, arrival| channels.send(core, CoreMessage::ServeKafka(arrival));
         let server = Server::new(router.clone(), shard.clone(), context.quota_buckets.clone(), migrate);
         let incoming = LocalQueue::bounded(ARRIVALS_MAX);
@@ -127,11 +128,14 @@ impl<B: IoBackend> KafkaListeners<B> {
     ) {
         let cores = context.cores;
         for BoundListener { listener, setup, core } in &self.listeners {
-            let (channels, core) = (channels.clone(), *core);
+            let channels = channels.clone();
+            let core = *core;
             let send = move |count: usize, arrival| {
                 channels.send(core.unwrap_or(count % cores), CoreMessage::ServeKafka(arrival));
             };
-            let (shard, listener, setup) = (shard.clone(), listener.clone(), setup.clone());
+            let shard = shard.clone();
+            let listener = listener.clone();
+            let setup = setup.clone();
             let backend = shard.backend().clone();
             drop(backend.spawn(accept(
                 shard,
@@ -159,7 +163,8 @@ async fn listen<B: IoBackend>(
     first: i32,
     cores: Option<usize>,
 ) -> Result<(Vec<B::Listener>, Vec<Broker>)> {
-    let (mut listeners, mut brokers) = (Vec::new(), Vec::new());
+    let mut listeners = Vec::new();
+    let mut brokers = Vec::new();
     for port_index in 0..cores.unwrap_or(1) as u16 {
         let mut address = *listen;
         if address.port() != 0 {

@@ -112,7 +112,8 @@ impl<B: IoBackend> Membership<B> {
         context.observer.waiting_for_peers();
         let readers = member.peers.roster().clone();
         first_shard.require_controller()?.connect_peer_features(move |node| readers.features_of(node));
-        let (context, superblock) = (context.clone(), self.superblock.clone());
+        let context = context.clone();
+        let superblock = self.superblock.clone();
         let keep = publish_members(
             backend.clone(),
             context.clone(),

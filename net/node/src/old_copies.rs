@@ -169,7 +169,8 @@ impl<B: IoBackend> OldCopyCheck<B> {
     }
 
     async fn load(&self) -> Result<()> {
-        let (backend, data) = (&self.backend, &self.context.config.data);
+        let backend = &self.backend;
+        let data = &self.context.config.data;
         let records = DriveRecords::read(backend, data.all()).await?;
         let skipped_by = |shard: usize| self.journals[shard].skipped.get().cloned().flatten();
         let mut ids = vec![0; self.journals.len()];
@@ -211,7 +212,8 @@ impl<B: IoBackend> OldCopyCheck<B> {
 
     /// Returns when the node stops or is found outdated.
     async fn keep_saving(&self) {
-        let (mut saved, mut is_last) = (self.exchange.borrow().save(), false);
+        let mut saved = self.exchange.borrow().save();
+        let mut is_last = false;
         while !is_last && !self.is_outdated() {
             let earlier = self.exchange.borrow().save();
             is_last = timeout(&self.backend, SAVE_DELAY, self.wake.notified()).await.is_ok();

@@ -49,8 +49,8 @@ impl<B: IoBackend> PeerLinks<B> {
         if let Some(security) = &context.config.security
             && let Some(tls) = security.node.tls()
         {
-            let (secrets, is_required) =
-                (security.peer_secrets.clone(), context.is_peer_tls_required.clone());
+            let secrets = security.peer_secrets.clone();
+            let is_required = context.is_peer_tls_required.clone();
             roster = roster.with_security(PeerSecurity { tls: tls.clone(), secrets, is_required });
         }
         let (links, own, latest_member_list, discovered) = Default::default();
@@ -133,7 +133,8 @@ impl<B: IoBackend> PeerLinks<B> {
 
     /// The member list, with the addresses that this node has discovered.
     pub(crate) fn member_list_with_discovered(&self, view: &MetadataView) -> MemberList {
-        let (mut member_list, discovered) = (MemberList::of(view), self.discovered.borrow());
+        let mut member_list = MemberList::of(view);
+        let discovered = self.discovered.borrow();
         for listed in &mut member_list.nodes {
             listed.address = discovered.get(listed.node).cloned().or(listed.address.take());
         }
@@ -327,7 +328,8 @@ pub(crate) async fn open_peer_listener<B: IoBackend>(
     roster: &Rc<Roster>,
     channels: &Channels<B>,
 ) -> Result<Rc<PeerListener<B>>> {
-    let (cores, to) = (context.cores, channels.clone());
+    let cores = context.cores;
+    let to = channels.clone();
     let send = move |handoff: Handoff<B::Parts>| {
         to.send(usize::from(handoff.shard.0) % cores, CoreMessage::ServePeer(handoff));
     };

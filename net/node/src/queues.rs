@@ -35,7 +35,8 @@ pub(crate) async fn run_queue_trimmer<B: IoBackend>(
         if finished == Some(version) {
             continue;
         }
-        let (mut consumed, view) = (coordinator.consumed_offsets(), first_shard.view());
+        let mut consumed = coordinator.consumed_offsets();
+        let view = first_shard.view();
         // Another node is the group coordinator, or there are no queues.
         if consumed.is_empty() {
             done.clear();

@@ -70,7 +70,8 @@ pub async fn accept<B: IoBackend>(
              nothing was discarded";
         return Err(Error::new(Code::InvalidRequest, message));
     }
-    let (raft_group, shard_id) = (place.raft_group, place.shard());
+    let raft_group = place.raft_group;
+    let shard_id = place.shard();
     // The node's configuration is unknown here. It may retain forever what the built-in default would delete
     // during the repair.
     let topic_defaults = TopicSettings::default().altered([("retention.ms", "-1")])?;

@@ -161,7 +161,9 @@ pub(crate) async fn report_if_requested<B: IoBackend>(
 }
 
 async fn of_shard<B: IoBackend>(shard: &Rc<Shard<B>>) -> ShardReport {
-    let (mut partitions, mut partitions_corrupt, mut producer_states) = (Vec::new(), 0, 0);
+    let mut partitions = Vec::new();
+    let mut partitions_corrupt = 0;
+    let mut producer_states = 0;
     let status = shard.scan_status(|partition| {
         partitions.push(PartitionEnd {
             topic: partition.topic(),
@@ -172,8 +174,11 @@ async fn of_shard<B: IoBackend>(shard: &Rc<Shard<B>>) -> ShardReport {
         partitions_corrupt += usize::from(partition.corruption().is_some());
         producer_states += partition.producer_count();
     });
-    let (status, topics) = (status.await, shard.topic_activity().await);
-    let (log, journal, metrics) = (shard.log(), shard.log().journal(), shard.metrics());
+    let status = status.await;
+    let topics = shard.topic_activity().await;
+    let log = shard.log();
+    let journal = shard.log().journal();
+    let metrics = shard.metrics();
     ShardReport {
         shard: shard.id(),
         partitions,

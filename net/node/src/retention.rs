@@ -75,8 +75,8 @@ impl<B: IoBackend> RetentionTask<B> {
     /// Runs until the node stops. The metadata must be known.
     pub(crate) async fn run(mut self) {
         let shard = self.shard.clone();
-        let (backend, controller) =
-            (shard.backend(), shard.controller().expect("shard 0 has the metadata and offsets Raft groups"));
+        let backend = shard.backend();
+        let controller = shard.controller().expect("shard 0 has the metadata and offsets Raft groups");
         while !self.context.handle.is_stopped() {
             self.exchange().await;
             let has_majority = self.publish().await != ClusterTime::Unknown;
@@ -94,8 +94,9 @@ impl<B: IoBackend> RetentionTask<B> {
 
     /// Computes the policy, sends it to the shards and stores its inputs.
     async fn publish(&mut self) -> ClusterTime {
-        let (backend, members, next) =
-            (self.shard.backend(), self.members(), self.shard.view().next_raft_group());
+        let backend = self.shard.backend();
+        let members = self.members();
+        let next = self.shard.view().next_raft_group();
         let policy = self.with(|coordinator| {
             coordinator.update(&members, next, backend.now(), UnixMillis(backend.wall_ms()))
         });
@@ -120,11 +121,12 @@ impl<B: IoBackend> RetentionTask<B> {
     }
 
     async fn exchange(&self) {
-        let (backend, members) = (self.shard.backend(), self.members());
+        let backend = self.shard.backend();
+        let members = self.members();
         let request = self.with(|coordinator| coordinator.request());
         let send = |&node: &NodeId| {
-            let (backend, response) =
-                (backend.clone(), self.router.call_node(node, CONTROLLER, request.clone()));
+            let backend = backend.clone();
+            let response = self.router.call_node(node, CONTROLLER, request.clone());
             let sent = backend.now();
             let receive = async move {
                 let response = timeout(&backend, RESPONSE_TIMEOUT, response).await.ok()?;

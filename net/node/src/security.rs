@@ -238,8 +238,10 @@ impl<B: IoBackend> ModeFollower<B> {
 
     /// Starts to observe. That needs every node to support security, which a rolling upgrade must not wait for.
     async fn initialize_in_background(self: &Rc<Self>) -> Result<()> {
-        let (backend, has_failed) = (self.shard.backend(), Rc::new(Cell::new(false)));
-        let (this, failure) = (self.clone(), has_failed.clone());
+        let backend = self.shard.backend();
+        let has_failed = Rc::new(Cell::new(false));
+        let this = self.clone();
+        let failure = has_failed.clone();
         drop(backend.spawn(async move { this.initialize(SecurityMode::Observe, &failure).await }));
         let first_attempt = self.wait_until(|| has_failed.get() || self.stored_mode().is_some());
         timeout(backend, OPTIONAL_STEP_TIMEOUT, first_attempt).await.unwrap_or(Ok(()))

@@ -66,21 +66,25 @@ impl<B: IoBackend> ShardReporter<B> {
     }
 
     async fn report_drive(&self, records: &DriveRecords, index: usize) -> Result<()> {
-        let (view, node, state) = (self.shard.view(), self.shard.node(), records.state(index));
+        let view = self.shard.view();
+        let node = self.shard.node();
+        let state = records.state(index);
         let shards = Vec::from_iter(self.superblock.shards_in(index));
         // A standalone node keeps its format until a drive is replaced. Its failed shards count as low on space.
         let is_needed = view.is_cluster() || state.generation > 0;
         if !is_needed || shards.iter().all(|shard| view.drive((node, *shard)) == state) {
             return Ok(());
         }
-        let (directory, accepts_loss) = (self.superblock.directory_id, records.accepts_loss(index));
+        let directory = self.superblock.directory_id;
+        let accepts_loss = records.accepts_loss(index);
         let change = DriveChange { node, directory, shards, state, accepts_loss };
         self.router.call_controller(ChangeMetadata(Box::new(Command::Drive(change)))).await
     }
 
     async fn report_shards(&self, records: &DriveRecords) -> Result<()> {
         let low_on_space = self.low_on_space(records).await;
-        let (view, node) = (self.shard.view(), self.shard.node());
+        let view = self.shard.view();
+        let node = self.shard.node();
         let Superblock { directory_id: directory, shards, .. } = self.superblock;
         let known = view.node(node).filter(|known| known.directory == directory);
         let known =
@@ -98,7 +102,8 @@ impl<B: IoBackend> ShardReporter<B> {
 
     /// A drive is avoided only while another has more than twice its free space, so one drive always remains.
     async fn low_on_space(&self, records: &DriveRecords) -> Vec<ShardId> {
-        let (config, mut spaces) = (&self.context.config, Vec::new());
+        let config = &self.context.config;
+        let mut spaces = Vec::new();
         if config.data.all().len() == 1 {
             return Vec::new();
         }

@@ -131,15 +131,18 @@ pub fn copies(machine: MemMachine, data: DataPaths, limits: Limits) -> Result<Ve
 async fn copies_in(backend: &MemBackend, data: &DataPaths, limits: &Limits) -> Result<Vec<Copy>> {
     let Some((superblock, _)) = Superblock::read(backend, data).await? else { return Ok(Vec::new()) };
     let budget = ReadBudget::new(limits.read_bytes_in_flight_max, limits.read_request_bytes);
-    let (mut view, mut copies) = (MetadataView::default(), Vec::new());
+    let mut view = MetadataView::default();
+    let mut copies = Vec::new();
     for id in (0..superblock.shards).map(ShardId) {
         let found = inspect(backend, shard_spec(data, &superblock, id, limits)).await?;
         if id.0 == 0 {
             view = found.view;
         }
         for log in found.raft_groups.iter().filter(|log| !log.raft_group().is_state()) {
-            let (mut next, end) = (log.log_start(), log.high_watermark());
-            let (topic, partition) = (view.partition(log.raft_group()), log.state().partition);
+            let mut next = log.log_start();
+            let end = log.high_watermark();
+            let topic = view.partition(log.raft_group());
+            let partition = log.state().partition;
             let topic = topic.map_or_else(String::new, |(topic, _)| topic.name.to_string());
             let mut copy = Copy { topic, partition, log_start: next, batches: Vec::new() };
             let segments = log.segments().expect("a partition has segments");
@@ -230,7 +233,9 @@ async fn stored_batches(
         ));
     }
     let segments = log.segments().expect("a partition has segments");
-    let (mut batches, mut next, end) = (Vec::new(), log.log_start(), log.high_watermark());
+    let mut batches = Vec::new();
+    let mut next = log.log_start();
+    let end = log.high_watermark();
     for (hole_start, hole_end) in log.missing().into_iter().chain([(end, end)]) {
         while next < hole_start {
             let runs = segments.read(backend, budget, next, hole_start, 1 << 20).await?;

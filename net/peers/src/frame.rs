@@ -239,13 +239,15 @@ impl ReceivedFrame {
     /// Decodes and verifies the messages, given the checksum of the header. One pass over a batch verifies both its
     /// own checksum and its part of the frame's.
     fn decode(&self, crc: u32) -> Result<Vec<(RaftGroupId, Message)>> {
-        let (header, body) = (&self.header, &self.body);
+        let header = &self.header;
+        let body = &self.body;
         let heads_bytes = header.heads_bytes.get() as usize;
         let Some((mut heads, _)) = body.split_at_checked(heads_bytes) else {
             return Err(refused("the message headers are longer than the frame"));
         };
         let mut payloads = body.slice(heads_bytes..);
-        let (mut crc, mut messages) = (crc32c::crc32c_append(crc, heads), Vec::new());
+        let mut crc = crc32c::crc32c_append(crc, heads);
+        let mut messages = Vec::new();
         for _ in 0..header.messages.get() {
             let Some((raft_group, rest)) = heads.split_first_chunk() else {
                 return Err(refused("the frame has fewer messages than its header says"));

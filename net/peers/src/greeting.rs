@@ -133,7 +133,8 @@ impl Greeting {
     /// Checks that this node (`self`) is compatible with `other`, and returns the protocol version to use.
     /// Both sides reach the same result.
     pub(crate) fn negotiate(&self, other: &Greeting) -> Result<u16> {
-        let (local, remote) = (self.versions(), other.versions());
+        let local = self.versions();
+        let remote = other.versions();
         let version = local.1.min(remote.1);
         if version < local.0.max(remote.0) {
             let outdated = if remote.1 < local.0 { "the other node" } else { "this node" };

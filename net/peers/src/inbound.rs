@@ -88,7 +88,9 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
         drained: Notify::new(),
     });
 
-    let (owner, socket, responses) = (links.clone(), connection.clone(), queue.clone());
+    let owner = links.clone();
+    let socket = connection.clone();
+    let responses = queue.clone();
     drop(links.backend.spawn(async move {
         let trust = LinkTrust::now(&owner.roster);
         // A node that was replaced or removed is disconnected, and so is one that lacks a required feature
@@ -107,7 +109,8 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
 
     drop(links.backend.spawn(write_responses(connection.clone(), queue.clone())));
 
-    let (owner, node) = (links.clone(), caller.node.unwrap_or_default());
+    let owner = links.clone();
+    let node = caller.node.unwrap_or_default();
     links.add_inbound(node);
     drop(links.backend.spawn(async move {
         let on_frame = |frame: frame::ReceivedFrame| {

@@ -193,14 +193,18 @@ impl Link {
         self.connected_since.set(Some(links.backend.now()));
         tracing::debug!(node = %self.node, shard = %self.shard, "connected to a peer");
         let connection = Connection::new(stream);
-        let (link, owner, socket) = (self.clone(), links.clone(), connection.clone());
+        let link = self.clone();
+        let owner = links.clone();
+        let socket = connection.clone();
         let read_bytes = if self.requests_in_flight.get() > 0 { RECEIVE_BYTES } else { KEEPALIVE_READ_BYTES };
         let reader = links.backend.spawn(async move {
             let on_frame = |frame: ReceivedFrame| link.receive(&owner, frame);
             socket.end(socket.read(unread, read_bytes, on_frame, async || ()).await);
             link.wake();
         });
-        let (link, owner, socket) = (self.clone(), links.clone(), connection.clone());
+        let link = self.clone();
+        let owner = links.clone();
+        let socket = connection.clone();
         drop(links.backend.spawn(async move {
             let trust = LinkTrust::now(&owner.roster);
             let is_authorized = || {

@@ -130,7 +130,8 @@ impl<B: IoBackend> Links<B> {
 
     /// Sends a heartbeat to shard 0 of a node, if it supports them. It replaces one that is still queued.
     pub fn send_heartbeat(self: &Rc<Self>, node: NodeId, heartbeat: Heartbeat) {
-        let (mut links, shard) = (self.links.borrow_mut(), ShardId(0));
+        let mut links = self.links.borrow_mut();
+        let shard = ShardId(0);
         links.entry((node, shard)).or_insert_with(|| Link::open(self, node, shard)).push_heartbeat(heartbeat);
     }
 

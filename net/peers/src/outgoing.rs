@@ -63,7 +63,8 @@ impl Outgoing {
     }
 
     fn take_requests(&mut self) -> Vec<Bytes> {
-        let (mut slices, mut bytes) = (Vec::new(), 0);
+        let mut slices = Vec::new();
+        let mut bytes = 0;
         while let Some(frame) = self.requests.pop_front_if(|_| bytes < PEER_FRAME_BYTES) {
             bytes += bytes_in(&frame);
             slices.extend(frame);

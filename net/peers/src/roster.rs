@@ -67,7 +67,9 @@ pub struct Roster {
 impl Roster {
     /// Starts without members.
     pub fn new(me: Identity, secret: Option<Secret>) -> Roster {
-        let (members, claims, features) = (RefCell::default(), RefCell::default(), RefCell::default());
+        let members = RefCell::default();
+        let claims = RefCell::default();
+        let features = RefCell::default();
         Roster {
             me: Cell::new(me),
             members,

@@ -154,7 +154,9 @@ impl<B: IoBackend> Node<B> {
     }
 
     async fn start_at(backend: &B, roster: Roster, address: SocketAddr) -> Node<B> {
-        let (me, roster, recorder) = (roster.me(), Rc::new(roster), Rc::new(Recorder::default()));
+        let me = roster.me();
+        let roster = Rc::new(roster);
+        let recorder = Rc::new(Recorder::default());
         let links = Links::new(backend.clone(), roster.clone(), recorder.clone());
         let inside = links.clone();
         let listener = PeerListener::open(backend.clone(), roster.clone(), address, move |handoff| {

@@ -35,7 +35,9 @@ impl RpcFrame {
         if frame.len() < HEADER_BYTES {
             return Err(malformed());
         }
-        let (id, kind, error_code) = (frame.get_u64_le(), frame.get_u16_le(), frame.get_u16_le());
+        let id = frame.get_u64_le();
+        let kind = frame.get_u16_le();
+        let error_code = frame.get_u16_le();
         let description = frame.get_u32_le() as usize;
         if frame.len() < description {
             return Err(malformed());

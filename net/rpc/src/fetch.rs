@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn idle_fetches_share_deadlines_and_never_end_early() {
-        let (wait, starts) = (Duration::from_millis(500), (1..=2_000).map(|number| Mono(number * 250_000)));
+        let wait = Duration::from_millis(500);
+        let starts = (1..=2_000).map(|number| Mono(number * 250_000));
         assert!(
             starts
                 .clone()

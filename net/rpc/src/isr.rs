@@ -67,7 +67,9 @@ fn debounce(reported: &Replicas, previous: &Replicas, current: &Replicas) -> Rep
 impl<B: IoBackend> Router<B> {
     /// Keeps the ISR of all cores current until the node stops. `shard` is shard 0.
     pub(crate) async fn track_isr(self: Rc<Self>, shard: Rc<Shard<B>>) {
-        let (me, mut polled, mut previous) = (shard.node(), BTreeSet::new(), Replicas::new());
+        let me = shard.node();
+        let mut polled = BTreeSet::new();
+        let mut previous = Replicas::new();
         while !self.is_closed() {
             let view = shard.view();
             for node in view.nodes().iter().filter(|node| node.id != me && polled.insert(node.id)) {
@@ -128,7 +130,8 @@ mod tests {
 
     #[test]
     fn a_replica_leaves_and_rejoins_the_isr_only_when_two_scans_agree() {
-        let (mut reported, mut previous) = (Replicas::new(), Replicas::new());
+        let mut reported = Replicas::new();
+        let mut previous = Replicas::new();
         let seen = [true, false, true, true, false, true, false, false].map(|is_out| {
             let current = Replicas::from_iter(is_out.then_some((RaftGroupId(17), NodeId(2))));
             reported = debounce(&reported, &previous, &current);

@@ -37,7 +37,8 @@ impl<B: IoBackend> Router<B> {
         request: impl Fn(Vec<RaftGroupId>) -> R,
         limit: Duration,
     ) -> BTreeMap<RaftGroupId, Result<T>> {
-        let (backend, mut by_leader) = (self.backend(), BTreeMap::<_, Vec<_>>::new());
+        let backend = self.backend();
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
         for raft_group in raft_groups {
             if let Some(leader) = self.leader_of(view, *raft_group) {
                 by_leader.entry(leader).or_default().push(*raft_group);
@@ -46,7 +47,8 @@ impl<B: IoBackend> Router<B> {
         let calls = by_leader.into_iter().map(|((node, shard), some)| {
             (backend.spawn(self.call_node(node, shard, request(some.clone()))), some)
         });
-        let (mut results, deadline) = (BTreeMap::new(), backend.now().plus(limit));
+        let mut results = BTreeMap::new();
+        let deadline = backend.now().plus(limit);
         for (call, some) in Vec::from_iter(calls) {
             if let Ok(Ok(responses)) = timeout(backend, deadline.since(backend.now()), call).await {
                 results.extend(some.into_iter().zip(responses));

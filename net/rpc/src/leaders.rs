@@ -162,7 +162,8 @@ impl Leaders {
         let Some(now) = self.clock.get() else { return };
         let was_isolated = raft_group == RaftGroupId::METADATA && self.is_unreachable(raft_group);
         let node_of = |known: Option<Leadership>| Some(known?.leader?.0);
-        let (mut counts, mut leaderless) = (self.led_counts.borrow_mut(), self.leaderless.borrow_mut());
+        let mut counts = self.led_counts.borrow_mut();
+        let mut leaderless = self.leaderless.borrow_mut();
         if let Some(node) = node_of(before) {
             counts.entry(node).and_modify(|count| *count -= 1);
         }

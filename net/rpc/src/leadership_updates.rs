@@ -48,7 +48,8 @@ impl<B: IoBackend> Router<B> {
     }
 
     async fn poll_leaderships(self: Rc<Self>, node: NodeId, shard: Rc<Shard<B>>) {
-        let (mut version, mut known) = (0, BTreeSet::new());
+        let mut version = 0;
+        let mut known = BTreeSet::new();
         while !self.is_closed() && (version > 0 || shard.view().node(node).is_some()) {
             // A node that does not respond is treated as leading nothing.
             let response =
@@ -68,7 +69,8 @@ impl<B: IoBackend> Router<B> {
             if !updates.is_empty() {
                 self.broadcast_leaderships(UpdateSource::Node(node), &updates);
             }
-            (version, known) = (response.version, now);
+            version = response.version;
+            known = now;
             self.backend().sleep(if version == 0 { RETRY_INTERVAL } else { COALESCE_DELAY }).await;
         }
     }

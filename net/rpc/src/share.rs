@@ -139,18 +139,21 @@ impl<B: IoBackend> Router<B> {
         elsewhere: &[((NodeId, ShardId), Vec<RaftGroupId>)],
         wait: Duration,
     ) {
-        let (responded, mut fetch_ids) = (LocalQueue::unbounded(), Vec::new());
+        let responded = LocalQueue::unbounded();
+        let mut fetch_ids = Vec::new();
         for (shard, raft_groups) in &params.raft_groups {
             let request = self.request_of(params, raft_groups, 0, wait);
             fetch_ids.push((*shard, request.acquire.fetch_id));
-            let (call, responded) = (self.call(*shard, request), responded.clone());
+            let call = self.call(*shard, request);
+            let responded = responded.clone();
             drop(self.backend().spawn(async move { responded.try_push(call.await.is_ok()) }));
         }
         let mut remote_ids = Vec::new();
         for &((node, shard), ref raft_groups) in elsewhere {
             let request = self.request_of(params, raft_groups, 0, wait);
             remote_ids.push((node, shard, request.acquire.fetch_id));
-            let (call, responded) = (self.call_node(node, shard, request), responded.clone());
+            let call = self.call_node(node, shard, request);
+            let responded = responded.clone();
             drop(self.backend().spawn(async move {
                 if call.await.is_ok_and(|found| !found.acquired.is_empty()) {
                     let _ = responded.try_push(true);

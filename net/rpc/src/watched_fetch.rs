@@ -107,7 +107,8 @@ impl<B: IoBackend> WatchedFetches<B> {
 
     /// Watches nothing yet.
     pub fn new(router: &Rc<Router<B>>) -> WatchedFetches<B> {
-        let (id, changes) = (router.next_fetch_id(), Rc::<Changes>::default());
+        let id = router.next_fetch_id();
+        let changes = Rc::<Changes>::default();
         router.watched_fetches.borrow_mut().insert(id.number, changes.clone());
         let (partitions, ready, shards) = Default::default();
         WatchedFetches { router: router.clone(), id, changes, partitions, ready, shards, requests: 0 }
@@ -144,7 +145,9 @@ impl<B: IoBackend> WatchedFetches<B> {
         {
             self.shards[one.shard].partitions -= usize::from(one.key.is_some());
             self.shards[shard].partitions += 1;
-            (one.key, one.shard, one.end) = (Some(key), shard, None);
+            one.key = Some(key);
+            one.shard = shard;
+            one.end = None;
         }
         one.part = part;
         one.mark_ready(&mut self.ready);
@@ -166,8 +169,8 @@ impl<B: IoBackend> WatchedFetches<B> {
     ) -> SmallVec<[PartitionRead; 1]> {
         self.requests += 1;
         self.shards.iter_mut().for_each(|shard| (shard.bytes, shard.is_lagging) = (0, false));
-        let (count, mut reads) =
-            (self.shards.iter().map(|shard| shard.partitions).sum::<usize>(), Reads::new());
+        let count = self.shards.iter().map(|shard| shard.partitions).sum::<usize>();
+        let mut reads = Reads::new();
         let is_direct = count <= DIRECT_PARTITIONS_MAX && self.shards().count() == 1;
         // A request that does not wait would miss a report that is on its way.
         let reads_all = is_direct || bounds.wait.is_zero() || bounds.bytes_min == 0;
@@ -196,7 +199,8 @@ impl<B: IoBackend> WatchedFetches<B> {
         rank: &impl Fn(usize) -> u64,
         reads: &mut Reads,
     ) {
-        let (began, mut wait) = (self.router.backend().now(), bounds.wait);
+        let began = self.router.backend().now();
+        let mut wait = bounds.wait;
         loop {
             if !unread.is_empty() {
                 let results = self.read(bounds, &unread).await;
@@ -264,7 +268,8 @@ impl<B: IoBackend> WatchedFetches<B> {
             self.shards.iter().filter(|shard| shard.is_lagging).count(),
         );
         let call = |unread: &[Unread]| {
-            let (shard, count) = (&self.shards[unread[0].0], unread.len());
+            let shard = &self.shards[unread[0].0];
+            let count = unread.len();
             let request = Fetch {
                 fetch_id: self.id,
                 parts: self.parts(unread),

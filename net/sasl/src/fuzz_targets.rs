@@ -20,7 +20,8 @@ static CREDENTIALS: LazyLock<Credentials> =
 
 /// A JWKS with made-up keys, also a fuzz seed.
 pub fn sample_jwks() -> String {
-    let (modulus, value) = ("xyz1".repeat(86), format!("{}E", "B".repeat(42)));
+    let modulus = "xyz1".repeat(86);
+    let value = format!("{}E", "B".repeat(42));
     format!(
         r#"{{"keys":[{{"kty":"RSA","kid":"r","use":"sig","n":"{modulus}","e":"AQAB"}},
 {{"kty":"EC","kid":"e","alg":"ES256","crv":"P-256","x":"{value}","y":"{value}"}},

@@ -137,7 +137,8 @@ impl OAuthVerifier {
         let (signed, signature) = token.rsplit_once('.').ok_or(()).map_err(not_a_jwt)?;
         let (header, payload) = signed.split_once('.').ok_or(()).map_err(not_a_jwt)?;
         let header: Header = serde_json::from_slice(&decode(header)?).map_err(not_a_jwt)?;
-        let (payload, signature) = (decode(payload)?, decode(signature)?);
+        let payload = decode(payload)?;
+        let signature = decode(signature)?;
         let algorithm = Algorithm::from_name(&header.alg).ok_or_else(|| {
             invalid(
                 "the token is unsigned or its algorithm is not supported; have it signed with RS256 or ES256",

@@ -54,7 +54,8 @@ impl Source {
 
     fn read(&self) -> Result<NodeFiles> {
         let read = |own, managed| {
-            let (own, managed) = (self.folder.join(own), self.folder.join(managed));
+            let own = self.folder.join(own);
+            let managed = self.folder.join(managed);
             Pem::read(if !own.exists() && managed.exists() { &managed } else { &own })
         };
         let ca = read(CA, MANAGED_CA)?;
@@ -63,7 +64,8 @@ impl Source {
             (_, Some(path)) => Some(Pem::read(path)?),
             (_, None) => Some(ca.clone()),
         };
-        let (certificate, key) = (read(CERTIFICATE, MANAGED_CERTIFICATE)?, read(KEY, MANAGED_KEY)?);
+        let certificate = read(CERTIFICATE, MANAGED_CERTIFICATE)?;
+        let key = read(KEY, MANAGED_KEY)?;
         Ok(NodeFiles {
             ca,
             certificate,
@@ -83,7 +85,8 @@ impl Source {
 impl Certificates {
     pub(super) fn load(source: Source) -> Result<Arc<Certificates>> {
         let files = source.read()?;
-        let (tls, in_use) = (Arc::new(source.check(&files)?), ArcSwap::from_pointee(files));
+        let tls = Arc::new(source.check(&files)?);
+        let in_use = ArcSwap::from_pointee(files);
         let (reload_failures, is_reload_failing) = Default::default();
         Ok(Arc::new(Certificates { tls, source, in_use, reload_failures, is_reload_failing }))
     }
@@ -205,7 +208,8 @@ mod tests {
                 symlink(Path::new("..data").join(name), mount.folder.path().join(link)).unwrap();
             }
             mount.swap(&mount.issue(&[HOST]));
-            let (folder, advertised_hosts) = (mount.folder.path().to_owned(), vec![HOST.to_owned()]);
+            let folder = mount.folder.path().to_owned();
+            let advertised_hosts = vec![HOST.to_owned()];
             let certificates =
                 Certificates::load(Source { folder, advertised_hosts, ..Source::default() }).unwrap();
             (mount, Reloader::new(certificates))

@@ -69,14 +69,15 @@ impl ProviderKeys {
             .with_user_prefix(&settings.principal_prefix)
             .with_groups_claim(&settings.groups_claim);
         let source = Source::new(&settings.jwks, settings.ca.as_deref(), settings.proxy.clone())?;
-        let (store, mut state) = (KeyStore::new(&settings.data, &settings.jwks), State::default());
+        let store = KeyStore::new(&settings.data, &settings.jwks);
+        let mut state = State::default();
         if source.is_file() {
             verifier.finish_refresh(Some(source.load()?.0));
             state.status.loaded = Some(now());
         } else if let Some((keys, loaded)) = store.read(now()) {
             verifier.finish_refresh(Some(keys));
-            (state.status.loaded, state.status.stored_until) =
-                (Some(loaded), Some(UnixMillis(loaded.0 + store::AGE_MS_MAX)));
+            state.status.loaded = Some(loaded);
+            state.status.stored_until = Some(UnixMillis(loaded.0 + store::AGE_MS_MAX));
         }
         Ok(ProviderKeys { verifier: Arc::new(verifier), source, store, state: Mutex::new(state) })
     }
@@ -96,8 +97,8 @@ impl ProviderKeys {
         self.verifier.begin_refresh();
         let result = self.source.load().map(|(keys, document)| {
             let mut state = self.state();
-            (state.status.loaded, state.unstored) =
-                (Some(now()), (!self.source.is_file()).then_some(document));
+            state.status.loaded = Some(now());
+            state.unstored = (!self.source.is_file()).then_some(document);
             keys
         });
         self.state().status.error = result.clone().err();
@@ -145,7 +146,8 @@ impl Refresher {
 
     fn refresh_if_due(&mut self, keys: &ProviderKeys, now: impl Fn() -> Instant) {
         if let Some((at, result)) = &self.last {
-            let (is_file, elapsed) = (keys.source.is_file(), now().duration_since(*at));
+            let is_file = keys.source.is_file();
+            let elapsed = now().duration_since(*at);
             let interval =
                 if is_file || result.is_err() { SHORT_REFRESH_INTERVAL } else { URL_REFRESH_INTERVAL };
             if (!is_file && elapsed < REFRESH_INTERVAL_MIN)

@@ -20,7 +20,8 @@ pub(super) struct SecretFiles {
 
 impl SecretFiles {
     pub(super) fn read(folder: &Path) -> Result<SecretFiles> {
-        let (own_path, accepted_path) = (folder.join(PEER_SECRET), folder.join(ACCEPTED_SECRETS));
+        let own_path = folder.join(PEER_SECRET);
+        let accepted_path = folder.join(ACCEPTED_SECRETS);
         let own = read_text(&own_path)?;
         let accepted = if accepted_path.exists() { read_text(&accepted_path)? } else { String::new() };
         let accepted = Vec::from_iter(accepted.lines().map(str::trim).filter(|line| !line.is_empty()));

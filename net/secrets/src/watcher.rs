@@ -47,7 +47,8 @@ impl Watcher {
     }
 
     fn run(mut self, requested: &AtomicBool) {
-        let (mut next_comparison, mut warned) = (Instant::now(), Instant::now());
+        let mut next_comparison = Instant::now();
+        let mut warned = Instant::now();
         loop {
             let is_requested = requested.swap(false, Ordering::AcqRel);
             if is_requested || Instant::now() >= next_comparison {
@@ -56,7 +57,8 @@ impl Watcher {
                 if let Some(error) = error.as_ref().filter(|_| error != self.secrets_error) {
                     tracing::error!(%error, "failed to reload a secret; the previous one stays in use");
                 }
-                (self.secrets_error, next_comparison) = (error, Instant::now() + COMPARE_INTERVAL);
+                self.secrets_error = error;
+                next_comparison = Instant::now() + COMPARE_INTERVAL;
             }
             if warned.elapsed() >= DAY {
                 self.security.certificates.warn_of_expiry();

@@ -41,7 +41,8 @@ impl<B: IoBackend> ShardService<B> {
     /// The batches are proposed or queued, in order, when this returns.
     pub(crate) fn append(&self, request: Append) -> PendingResponse<B> {
         let Append { batches, acks, received } = request;
-        let (count, backend) = (batches.len(), self.shard.backend().clone());
+        let count = batches.len();
+        let backend = self.shard.backend().clone();
         let (sender, receiver) = oneshot();
         let collector = Rc::new(AppendResults {
             accepted: Cell::default(),

@@ -93,7 +93,8 @@ impl<B: IoBackend> ShardService<B> {
         let mut scratch = Vec::new();
         let unreadable = |error| WriteFailure { error, resume_at: Some(end) };
         let records = records::open(&batch, &mut scratch, UNCOMPRESSED_BYTES_MAX).map_err(unreadable)?;
-        let (mut written_to, mut failed) = (dead.range.start, None);
+        let mut written_to = dead.range.start;
+        let mut failed = None;
         for record in records {
             let record = match record {
                 Ok(record) if record.offset >= end => break,
@@ -246,7 +247,8 @@ fn dead_letter<B: IoBackend>(
         DeadLetterReason::DeliveryLimit => "it was delivered as often as the queue allows",
     };
     let partition = dead.partition.number().to_string();
-    let (offset, deliveries) = (record.offset.to_string(), dead.deliveries.to_string());
+    let offset = record.offset.to_string();
+    let deliveries = dead.deliveries.to_string();
     let origin = [
         ("__dlq.errors.topic", &*dead.share),
         ("__dlq.errors.partition", &partition),

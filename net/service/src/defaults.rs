@@ -11,8 +11,8 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         request: DefaultsRequest,
     ) -> Result<DefaultsResponse> {
-        let (controller, time) =
-            (self.shard.require_controller()?, UnixMillis(self.shard.backend().wall_ms()));
+        let controller = self.shard.require_controller()?;
+        let time = UnixMillis(self.shard.backend().wall_ms());
         let response = controller.with_retention_coordinator(|coordinator| {
             let digest = coordinator.digest();
             let response = coordinator.respond(request, time);

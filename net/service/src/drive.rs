@@ -8,7 +8,8 @@ use std::rc::Rc;
 
 impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn describe_drive(self: Rc<Self>, _: DescribeDrive) -> Result<DriveReport> {
-        let (log, limits) = (self.shard.log(), self.shard.limits());
+        let log = self.shard.log();
+        let limits = self.shard.limits();
         let directory = log.data_dir().display().to_string();
         if self.shard.drive_state().has_failed {
             return Err(Error::new(

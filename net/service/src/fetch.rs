@@ -201,7 +201,8 @@ impl<B: IoBackend> ShardService<B> {
             }
         };
         let isolation = state.request.isolation;
-        let (replica, snapshots) = (part.source.replica(), partition.snapshots_installed());
+        let replica = part.source.replica();
+        let snapshots = partition.snapshots_installed();
         if part.source == FetchSource::AnyReplica {
             partition.admit_reader(part.offset, self.shard.backend().now())?;
         }

@@ -166,7 +166,8 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         request: DescribeHealth,
     ) -> Result<Vec<Result<HealthReport>>> {
-        let (shard, view) = (&self.shard, self.shard.view());
+        let shard = &self.shard;
+        let view = self.shard.view();
         self.each(request.0, async |raft_group| {
             let deleted =
                 || shard.partition_name(raft_group).error(Code::UnknownTopic, "the topic was deleted");

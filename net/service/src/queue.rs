@@ -126,7 +126,8 @@ impl<B: IoBackend> ShardService<B> {
     /// Acquires from one partition after another until the limits are reached. Also returns when more records
     /// may become available.
     async fn scan(&self, mode: &AcquireMode, request: &Acquire) -> (AcquireOutcome, Option<Mono>) {
-        let (mut outcome, mut retry_at) = (AcquireOutcome::default(), None);
+        let mut outcome = AcquireOutcome::default();
+        let mut retry_at = None;
         let whole_batches = matches!(mode, AcquireMode::Shared { whole_batches: true, .. });
         let mut limits = AcquireLimits {
             records_max: request.records_max,

@@ -31,7 +31,8 @@ pub(crate) async fn raise_to_log_start<B: IoBackend>(
         if let Some(Ok(partition)) = raft_group_of(one).and_then(|raft_group| described.get(&raft_group))
             && partition.log_start > one.committed.offset
         {
-            (one.committed.offset, one.committed.leader_epoch) = (partition.log_start, -1);
+            one.committed.offset = partition.log_start;
+            one.committed.leader_epoch = -1;
         }
     }
 }

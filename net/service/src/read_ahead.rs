@@ -111,7 +111,9 @@ impl<B: IoBackend> ReadAhead<B> {
             completed: Notify::new(),
         });
         self.entries.borrow_mut().push(entry.clone());
-        let (shard, partition, reading) = (self.shard.clone(), partition.clone(), entry.clone());
+        let shard = self.shard.clone();
+        let partition = partition.clone();
+        let reading = entry.clone();
         drop(self.shard.backend().spawn(async move {
             let result = shard.read(&partition, from, bytes_max, source.replica()).await;
             reading.bytes.set(bytes.max(bytes_of(&result)));
@@ -123,7 +125,8 @@ impl<B: IoBackend> ReadAhead<B> {
 
     /// Evicts the oldest entries that no client waits for.
     fn make_space(&self, bytes: usize) -> bool {
-        let (mut entries, now) = (self.entries.borrow_mut(), self.shard.backend().now());
+        let mut entries = self.entries.borrow_mut();
+        let now = self.shard.backend().now();
         let wanted = bytes + entries.iter().map(|entry| entry.bytes.get()).sum::<usize>();
         let mut excess = wanted.saturating_sub(self.shard.limits().read_ahead_bytes_max);
         entries.retain(|entry| {

@@ -33,7 +33,8 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn open_all(&self, share: &Share, partitions: impl Iterator<Item = &Rc<Partition<B>>>) {
         let new = partitions.filter(|partition| !self.shard.jobs().shares.has_share(partition, &share.name));
         let opening = new.cloned().map(|partition| {
-            let (shard, share) = (self.shard.clone(), share.clone());
+            let shard = self.shard.clone();
+            let share = share.clone();
             async move { shard.jobs().shares.open_share(&partition, &share).await }
         });
         // Errors are reported by the acquire that follows.
@@ -60,8 +61,8 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn acknowledge_shared(self: Rc<Self>, request: AcknowledgeShared) -> Result<()> {
         let AcknowledgeShared { share, acknowledge } = request;
         self.shard.jobs().shares.wait_to_acknowledge().await;
-        let (partition, acknowledgements) =
-            (self.partition(acknowledge.raft_group, None)?, acknowledge.ranges());
+        let partition = self.partition(acknowledge.raft_group, None)?;
+        let acknowledgements = acknowledge.ranges();
         self.shard.jobs().shares.check_acquired(&partition, &share, acknowledge.member, &acknowledgements)?;
         self.shard.jobs().shares.acknowledge(&partition, &share, acknowledge.member, &acknowledgements).await
     }
@@ -72,10 +73,8 @@ impl<B: IoBackend> ShardService<B> {
     ) -> Result<Vec<Result<Option<QueueStatus>>>> {
         let count = |raft_group| {
             let partition = self.partition(raft_group, None)?;
-            let (counts, end) = (
-                self.shard.jobs().shares.share_counts(&partition, &request.share)?,
-                partition.high_watermark(),
-            );
+            let counts = self.shard.jobs().shares.share_counts(&partition, &request.share)?;
+            let end = partition.high_watermark();
             Ok(counts.map(|(counts, first)| QueueStatus { counts, first, end, since: None }))
         };
         Ok(request.raft_groups.into_iter().map(count).collect())
@@ -83,7 +82,8 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn reset_shared(self: Rc<Self>, request: ResetShared) -> Result<Vec<Result<()>>> {
         let resets = request.starts.into_iter().map(|(raft_group, start)| {
-            let (this, share) = (self.clone(), request.share.clone());
+            let this = self.clone();
+            let share = request.share.clone();
             async move {
                 this.shard.jobs().shares.reset_share(&this.partition(raft_group, None)?, &share, start).await
             }
@@ -99,7 +99,8 @@ impl<B: IoBackend> ShardService<B> {
             AnyGroupRequest::AlterShareGroup(request) => &request.group,
             _ => return Ok(()),
         };
-        let (view, features) = (self.shard.view(), Feature::ShareGroups.bit());
+        let view = self.shard.view();
+        let features = Feature::ShareGroups.bit();
         if view.features() & features != 0 || self.shard.require_group_coordinator()?.is_share_group(group) {
             return Ok(());
         }
@@ -120,7 +121,8 @@ impl<B: IoBackend> ShardService<B> {
                 .request(DescribeShareGroups { groups: groups.clone() })
                 .await?,
         ) {
-            let (router, topics) = (self.router()?, shared.without_members()?.topics);
+            let router = self.router()?;
+            let topics = shared.without_members()?.topics;
             router.forget_shared(&self.shard.view(), &groups[0], &topics).await?;
         }
         single_result(self.shard.require_group_coordinator()?.request(DeleteGroups { groups }).await?)

@@ -110,7 +110,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
             // Until the first id exists, the log may not have the format for such a command.
             self.read(|all| all.get(id).map(drop)).await?;
         }
-        let (term, bounds) = (self.groups().check_active()?, self.groups().transaction_bounds());
+        let term = self.groups().check_active()?;
+        let bounds = self.groups().transaction_bounds();
         let finished = self.state_of(id).map(|state| self.writes.finished(&state)).unwrap_or_default();
         let time = self.shard.time().corrected_time();
         let change = |commit| TransactionChange {

@@ -24,7 +24,8 @@ impl<B: IoBackend> ShardService<B> {
         JoinTransaction(mut request): JoinTransaction,
     ) -> Result<()> {
         // Only the second protocol adds a partition with its first batch.
-        let (producer, starts_at_zero) = (request.producer, !request.verify_only);
+        let producer = request.producer;
+        let starts_at_zero = !request.verify_only;
         // The append reports a partition that this shard does not lead.
         let partitions =
             request.partitions.iter().filter_map(|raft_group| self.shard.partition(*raft_group).ok());

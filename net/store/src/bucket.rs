@@ -111,8 +111,8 @@ impl Buckets {
 
     /// The credentials, with a file replaced by its key.
     fn source(&self) -> Result<Source> {
-        let (source, mut bytes) =
-            (credentials::choose(self.setting, self.file.as_deref(), variable)?, Vec::new());
+        let source = credentials::choose(self.setting, self.file.as_deref(), variable)?;
+        let mut bytes = Vec::new();
         let Source::File { path, profile } = source else { return Ok(source) };
         let read = std::fs::File::open(&path)
             .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut bytes))
@@ -219,9 +219,8 @@ impl Bucket {
     ) -> Result<Bytes> {
         let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
         let found = self.store.get_opts(&self.path(&key), options).await.map_err(cause)?;
-        let (size, too_large) = (found.range.end.saturating_sub(found.range.start), || {
-            Err("the response is too large".to_owned())
-        });
+        let size = found.range.end.saturating_sub(found.range.start);
+        let too_large = || Err("the response is too large".to_owned());
         if size > DOCUMENT_BYTES_MAX.into() {
             return too_large();
         }

@@ -65,7 +65,8 @@ pub(crate) fn choose(
 
 /// Reads a profile of an AWS credentials file, or a file of variables.
 pub(crate) fn parse_file(text: &str, profile: &str) -> Result<Key> {
-    let (mut is_selected, mut values) = (true, BTreeMap::new());
+    let mut is_selected = true;
+    let mut values = BTreeMap::new();
     for line in text.trim_start_matches('\u{feff}').split(['\r', '\n']).map(str::trim) {
         if let Some((section, _)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
             is_selected = section.trim().trim_start_matches("profile ") == profile;

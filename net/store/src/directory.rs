@@ -41,10 +41,8 @@ mod tests {
 
     #[test]
     fn a_listing_comes_in_ordered_pages() {
-        let (root, names) = (
-            tempfile::tempdir().unwrap(),
-            Vec::from_iter((0..1200).map(|number| (format!("{number:04}#1"), 2))),
-        );
+        let root = tempfile::tempdir().unwrap();
+        let names = Vec::from_iter((0..1200).map(|number| (format!("{number:04}#1"), 2)));
         names.iter().for_each(|(name, _)| std::fs::write(root.path().join(name), "ab").unwrap());
         assert_eq!(list(root.path(), "").unwrap(), names[..1000]);
         assert_eq!(list(root.path(), &names[999].0).unwrap(), names[1000..]);

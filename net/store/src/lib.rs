@@ -67,8 +67,9 @@ impl Stores {
         url: &str,
         request: impl FnOnce(Bucket) -> F + Send + 'static,
     ) -> StoreFuture<T> {
-        let ((mut sender, receiver), buckets, url) =
-            (oneshot::channel(), self.buckets.clone(), url.to_owned());
+        let (mut sender, receiver) = oneshot::channel();
+        let buckets = self.buckets.clone();
+        let url = url.to_owned();
         let task = async move {
             tokio::select! {
             result = async { request(buckets.open(&url)?).await } => drop(sender.send(result)),
@@ -102,7 +103,8 @@ impl ObjectStore for Stores {
     }
 
     fn list(&self, url: &str, folder: &str, after: &str) -> StoreFuture<Vec<(String, u64)>> {
-        let (folder, after) = (folder.to_owned(), after.to_owned());
+        let folder = folder.to_owned();
+        let after = after.to_owned();
         self.send(url, move |bucket| bucket.list(folder, after))
     }
 

@@ -57,7 +57,10 @@ pub(crate) struct Certificate {
 impl Certificate {
     pub(crate) fn parse(der: CertificateDer<'static>) -> Option<Certificate> {
         let (_, x509) = x509_parser::parse_x509_certificate(&der).ok()?;
-        let (mut names, mut uris, mut key_id, mut issuer_key_id) = (Vec::new(), Vec::new(), None, None);
+        let mut names = Vec::new();
+        let mut uris = Vec::new();
+        let mut key_id = None;
+        let mut issuer_key_id = None;
         for extension in x509.extensions() {
             match extension.parsed_extension() {
                 ParsedExtension::SubjectAlternativeName(alternatives) => {

@@ -70,7 +70,8 @@ impl NodeTls {
 
     /// Like [`NodeTls::load`], with the same CAs for nodes and clients.
     pub fn new(ca: &Pem, certificate: &Pem, key: &Pem, now: UnixMillis) -> Result<NodeTls> {
-        let (certificate, key) = (certificate.clone(), key.clone());
+        let certificate = certificate.clone();
+        let key = key.clone();
         NodeTls::load(
             &NodeFiles { ca: ca.clone(), certificate, key, client_ca: Some(ca.clone()), crl: None },
             now,
@@ -151,8 +152,8 @@ impl fmt::Debug for NodeTls {
 impl Configs {
     fn load(files: &NodeFiles, now: UnixMillis) -> Result<Configs> {
         let NodeFiles { ca, certificate, key, client_ca, crl } = files;
-        let (cas, client_cas) =
-            (TrustedCas::load(ca)?, client_ca.as_ref().map(TrustedCas::load).transpose()?);
+        let cas = TrustedCas::load(ca)?;
+        let client_cas = client_ca.as_ref().map(TrustedCas::load).transpose()?;
         let identity = Identity::load(certificate, key, &cas)?;
         let known =
             client_cas.iter().chain([&cas]).flat_map(|cas| &cas.certificates).chain(&identity.issuers);

@@ -95,7 +95,8 @@ impl SeedSearch {
             bar.inc(1);
             if let Some(failure) = failure {
                 self.failed.push(seed);
-                let (invariant, why) = (failure.invariant(), failure.first_line());
+                let invariant = failure.invariant();
+                let why = failure.first_line();
                 bar.suspend(|| println!("seed {seed} mode {}: {invariant}: {why}", mode.name));
                 if !self.args.keep_going {
                     bar.finish_and_clear();

@@ -112,7 +112,8 @@ fn payloads_are_shared_when_encoding_and_decoding() {
 #[test]
 fn a_truncated_message_is_rejected_at_any_length() {
     for message in all() {
-        let (heads, payloads) = (encoded(&message), payloads(&message));
+        let heads = encoded(&message);
+        let payloads = payloads(&message);
         for end in 0..heads.len() {
             assert_eq!(
                 decoded(&heads[..end], &payloads),

@@ -50,7 +50,8 @@ impl Driver {
         learners: &[ReplicaId],
         colocated: Option<ReplicaId>,
     ) -> bool {
-        let (conf, own) = (self.conf().clone(), self.config.id);
+        let conf = self.conf().clone();
+        let own = self.config.id;
         if conf.is_of(voters, learners) {
             return true;
         }
@@ -110,7 +111,9 @@ impl Driver {
     /// is. Its whole log counts as committed. **Entries that only other replicas had are lost**; a replica
     /// with a newer log must never reconnect.
     pub fn force_reconfigure(&mut self) -> bool {
-        let (conf, own, last) = (self.conf(), self.config.id, self.last_index());
+        let conf = self.conf();
+        let own = self.config.id;
+        let last = self.last_index();
         let is_sole = conf.voters == [own] && !conf.is_joint();
         if is_sole && (self.is_leader() || self.applied == last) {
             return true;
@@ -130,8 +133,12 @@ impl Driver {
         // Inject the entry as if a leader had sent it, so that it reaches the disk and the learners like any
         // other.
         let raft = &mut self.raw.raft;
-        (entry.index, entry.term) = (last.next().0, raft.term + u64::from(crate::Term::LOSS_STEP));
-        let (from, term, log_term, commit) = (u64::MAX, entry.term, raft.raft_log.last_term(), entry.index);
+        entry.index = last.next().0;
+        entry.term = raft.term + u64::from(crate::Term::LOSS_STEP);
+        let from = u64::MAX;
+        let term = entry.term;
+        let log_term = raft.raft_log.last_term();
+        let commit = entry.index;
         let mut m =
             eraftpb::Message { from, to: own.0, term, log_term, index: last.0, commit, ..Default::default() };
         m.set_msg_type(MessageType::MsgAppend);

@@ -19,7 +19,8 @@ impl Driver {
         if !self.is_leader() || !self.in_flight.is_within(PENDING_WRITES_MAX, PENDING_BYTES_MAX) {
             return;
         }
-        let (commit, term) = (self.commit(), self.term());
+        let commit = self.commit();
+        let term = self.term();
         let entries = self.raw.store().entries_after(self.handed_out());
         for entry in
             entries.take_while(|one| one.index <= commit && one.term == term && one.kind != EntryKind::Conf)

@@ -106,8 +106,11 @@ impl Driver {
         if has_changed {
             // The response renews the leader's lease.
             self.reset_election_timer();
-            let (raft, msg_type) = (&mut self.raw.raft, MessageType::MsgHeartbeatResponse);
-            let (from, to, term) = (raft.id, raft.leader_id, raft.term);
+            let raft = &mut self.raw.raft;
+            let msg_type = MessageType::MsgHeartbeatResponse;
+            let from = raft.id;
+            let to = raft.leader_id;
+            let term = raft.term;
             raft.msgs.push(eraftpb::Message { msg_type, from, to, term, ..Default::default() });
         }
         has_changed

@@ -38,7 +38,8 @@ impl Driver {
     /// Forgets a leader that is known to be down, so that this replica can vote for another at once.
     pub fn forget_leader(&mut self) {
         if !self.is_leader() {
-            let (leader, term) = (self.leader(), self.raw.raft.term);
+            let leader = self.leader();
+            let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, 0);
             self.record_cause(leader, LeaderChangeCause::LeaderOffline);
         }
@@ -97,7 +98,8 @@ impl Driver {
             self.counters.ticks_held += 1;
             return;
         }
-        let (leader, is_leader) = (self.leader(), self.is_leader());
+        let leader = self.leader();
+        let is_leader = self.is_leader();
         // Raft draws random timeouts, but reads them only in its tick, so set the deterministic one just
         // before one in which it can end.
         let Driver { config, raw, candidacy, .. } = self;
@@ -146,7 +148,8 @@ impl Driver {
         if message.is_receipt() {
             return self.record_receipt(&message);
         }
-        let (leader, cause) = (self.leader(), self.cause_of(&message));
+        let leader = self.leader();
+        let cause = self.cause_of(&message);
         match message.kind() {
             MessageType::MsgAppend
             | MessageType::MsgAppendResponse
@@ -176,7 +179,8 @@ impl Driver {
             self.hints.record(&message);
             self.responses.record(&message, self.config.election_ticks);
         }
-        let (kind, mark) = (message.kind(), QuiescenceMark::of(&message));
+        let kind = message.kind();
+        let mark = QuiescenceMark::of(&message);
         if message.is_heartbeat() {
             // Raft would mistake the context for a read index request.
             message.0.context = bytes::Bytes::new();

@@ -36,7 +36,8 @@ pub(super) struct Responses {
 impl Responses {
     /// Advances by `elapsed` ticks, and forgets members that were silent for `timeout_ticks`.
     pub(super) fn advance(&mut self, elapsed: u64, timeout_ticks: usize, commit: Index) {
-        let (before, ticks) = (self.ticks, self.ticks + elapsed);
+        let before = self.ticks;
+        let ticks = self.ticks + elapsed;
         self.ticks = ticks;
         if ticks / timeout_ticks as u64 > before / timeout_ticks as u64 {
             self.marks = (self.marks.1, commit);

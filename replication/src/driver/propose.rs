@@ -37,7 +37,8 @@ impl Driver {
     #[inline]
     pub fn has_capacity(&self, bytes: usize) -> bool {
         let raft = &self.raw.raft;
-        let (entries, held) = (raft.raft_log.last_index() - raft.raft_log.committed, raft.uncommitted_size());
+        let entries = raft.raft_log.last_index() - raft.raft_log.committed;
+        let held = raft.uncommitted_size();
         entries < self.config.uncommitted_entries_max
             && (held == 0 || bytes == 0 || (held + bytes) as u64 <= self.config.uncommitted_bytes_max)
     }

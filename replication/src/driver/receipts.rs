@@ -51,7 +51,9 @@ impl Driver {
     }
 
     pub(super) fn record_receipt(&mut self, receipt: &Message) {
-        let (from, term, index) = (receipt.from(), Term::from_raft(receipt.0.term), Index(receipt.0.index));
+        let from = receipt.from();
+        let term = Term::from_raft(receipt.0.term);
+        let index = Index(receipt.0.index);
         if self.is_leader() && term == self.term() && self.conf().is_voter(from) && index <= self.last_index()
         {
             self.receipts.forget(from);

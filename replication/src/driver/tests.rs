@@ -156,7 +156,8 @@ fn committed_entries_are_delivered_whether_or_not_the_ready_is_taken_first() {
 fn a_change_is_appended_after_other_entries_and_a_second_one_is_rejected() {
     let mut driver = leader();
     driver.propose(EntryKind::Batch, Bytes::from_static(b"a")).expect("it leads");
-    let (in_force, learner) = (driver.conf_index(), |id| ConfChange::one(ReplicaId(id), Role::Learner));
+    let in_force = driver.conf_index();
+    let learner = |id| ConfChange::one(ReplicaId(id), Role::Learner);
     assert_eq!(driver.propose_leave(Index(99)), Err(ProposeError::Stale(in_force)));
     assert_eq!(driver.propose_conf(in_force, &learner(2)), Ok(Index(4)));
     assert_eq!(driver.propose_conf(in_force, &learner(3)), Err(ProposeError::Pending));
@@ -210,7 +211,8 @@ fn the_commit_of_a_batch_is_written_with_the_next_entry_or_tick_and_that_of_a_co
 
 #[test]
 fn an_entry_that_stays_uncommitted_releases_its_receive_buffer() {
-    let (mut driver, buffer) = (leader(), Bytes::from(vec![7; 100_000]));
+    let mut driver = leader();
+    let buffer = Bytes::from(vec![7; 100_000]);
     driver.propose(EntryKind::Batch, buffer.slice(..3_000)).unwrap();
     drop(driver.take_ready());
     assert!(!buffer.is_unique());

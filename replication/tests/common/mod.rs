@@ -136,7 +136,8 @@ impl Simulator {
 
     /// Creates a replica, as the controller would. A message never creates one.
     pub(crate) fn create(&mut self, id: ReplicaId, restored: Restored) {
-        let (now, behavior) = (self.now, self.behavior);
+        let now = self.now;
+        let behavior = self.behavior;
         let rank = if behavior.rivals { 0 } else { config(id).rank };
         let (_, mut env) = self.env();
         let config = Config { rank, ..config(id) };
@@ -174,12 +175,15 @@ impl Simulator {
         self.note_deposed(id);
         let Some(replica) = self.replicas.get(&id) else { return };
         let Some(driver) = replica.driver.as_ref().filter(|driver| driver.is_leader()) else { return };
-        let (term, commit, boots) = (driver.term(), driver.commit(), replica.boots);
+        let term = driver.term();
+        let commit = driver.commit();
+        let boots = replica.boots;
         // A sole voter's term counts once it is durable: until then no other replica can know of it.
         if replica.disk.durable.hard_state.term != term {
             return;
         }
-        let (led, checked) = (replica.led, replica.checked);
+        let led = replica.led;
+        let checked = replica.checked;
         let first = led.is_none_or(|(known, _)| known != term);
         if first {
             self.oracle.new_leader(driver);
@@ -192,7 +196,8 @@ impl Simulator {
             self.check_commit(id);
         }
         let replica = self.replicas.get_mut(&id).expect("just seen");
-        (replica.led, replica.checked) = (Some((term, before)), commit.max(checked));
+        replica.led = Some((term, before));
+        replica.checked = commit.max(checked);
     }
 
     fn note_deposed(&mut self, id: ReplicaId) {

@@ -195,7 +195,10 @@ impl Recorder {
 
     /// Clears the hints before the next action.
     pub(crate) fn begin(&mut self) {
-        (self.crash_hint, self.is_keen, self.deposed, self.stands) = (None, false, None, None);
+        self.crash_hint = None;
+        self.is_keen = false;
+        self.deposed = None;
+        self.stands = None;
     }
 
     /// Stops the readable trace.

@@ -82,19 +82,22 @@ impl Replica {
         let restored = self.disk.durable.restored();
         self.note_boot(env);
         self.disk.durable.entries.iter().for_each(|entry| env.oracle.seen(entry));
-        (self.handed, self.written) = (restored.applied, restored.last.0);
+        self.handed = restored.applied;
+        self.written = restored.last.0;
         let mut driver = Driver::new(self.config.clone(), restored);
         if driver.is_sole_voter() {
             driver.campaign(now);
         }
         self.boots += 1;
-        (self.led, self.checked) = (None, Index(0));
+        self.led = None;
+        self.checked = Index(0);
         self.driver = Some(driver);
     }
 
     fn note_boot(&self, env: &mut Environment<'_>) {
         let durable = &self.disk.durable;
-        let (applied, commit) = (durable.applied, durable.hard_state.commit);
+        let applied = durable.applied;
+        let commit = durable.hard_state.commit;
         let newest = durable.confs.iter().rev().find(|(at, _)| *at <= applied);
         let conf = newest.map_or(&durable.start.conf, |(_, conf)| conf);
         let kinds = [
@@ -120,7 +123,8 @@ impl Replica {
 
     /// Power fails; the first `kept` queued groups had reached the disk.
     pub(crate) fn crash(&mut self, kept: usize) {
-        (self.driver, self.due) = (None, None);
+        self.driver = None;
+        self.due = None;
         self.answers.clear();
         self.disk.crash(kept);
     }
@@ -165,13 +169,16 @@ impl Replica {
             env.notes.count(if fresh { Kind::SnapshotInstalled } else { Kind::SnapshotReplaced });
             env.notes.crash_hint = Some(id);
             assert!(point.index > self.handed, "a snapshot takes back what was handed out");
-            (self.handed, self.written, self.due) = (point.index, point.index, None);
+            self.handed = point.index;
+            self.written = point.index;
+            self.due = None;
         }
         if let Some(first) = write.entries.first() {
             if first.index <= self.written {
                 let durable = first.index <= self.disk.durable.last().0;
                 env.notes.count(if durable { Kind::ConflictDurable } else { Kind::ConflictQueued });
-                (env.notes.crash_hint, env.notes.is_keen) = (Some(id), true);
+                env.notes.crash_hint = Some(id);
+                env.notes.is_keen = true;
             }
             assert!(first.index > self.handed, "what was handed out is never replaced");
             self.written = write.entries.last().expect("not empty").index;

@@ -258,9 +258,11 @@ impl Replay {
 
     fn crash(&mut self, id: ReplicaId, kept: usize) {
         let Some(driver) = self.driver(id) else { return };
-        let (leads, joint) = (driver.is_leader(), driver.conf().is_joint());
+        let leads = driver.is_leader();
+        let joint = driver.conf().is_joint();
         let disk = &self.sim.replicas[&id].disk;
-        let (queued, installing) = (disk.queue.len(), disk.is_installing());
+        let queued = disk.queue.len();
+        let installing = disk.is_installing();
         let kept = kept.min(queued);
         let kinds = [
             (Kind::Crashed, true),

@@ -226,7 +226,8 @@ impl Generator {
             self.game.sim.notes.count(Kind::LinkStalled);
         }
         if self.rng.one_in(self.rates.stall) {
-            let (id, until) = (self.any(), self.game.sim.now + self.rng.below(60) as u64);
+            let id = self.any();
+            let until = self.game.sim.now + self.rng.below(60) as u64;
             self.stalled.insert(id, until);
             self.game.sim.notes.count(Kind::Stalled);
         }
@@ -235,7 +236,8 @@ impl Generator {
     /// Cuts a replica's outbound or inbound messages for a while.
     fn isolate(&mut self, lonely: ReplicaId) {
         let until = self.game.sim.now + 10 + self.rng.below(self.rates.island_span) as u64;
-        let (mute, deaf) = (!self.rng.one_in(4), self.rng.one_in(2));
+        let mute = !self.rng.one_in(4);
+        let deaf = self.rng.one_in(2);
         self.isolations.insert(lonely, Isolation { until, mute, deaf });
         self.game.sim.notes.count(Kind::Isolated);
     }
@@ -295,7 +297,8 @@ impl Generator {
     fn reconfigure(&mut self, leader: ReplicaId) {
         self.dismiss(leader);
         let Some(driver) = self.game.driver(leader) else { return };
-        let (conf, mut made_for) = (driver.conf().clone(), driver.conf_index());
+        let conf = driver.conf().clone();
+        let mut made_for = driver.conf_index();
         if conf.is_joint() && !conf.auto_leave && self.rng.one_in(self.rates.leave) {
             return self.action(Action::Leave(leader));
         }

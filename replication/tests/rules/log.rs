@@ -286,7 +286,8 @@ fn rule_06_nothing_moves_a_replica_whose_snapshot_is_not_durable() {
     assert!(installing(&mut sim), "3 got a snapshot");
     sim.wire.clear();
     // Forty ticks, messages of a newer term and a campaign request neither change it nor make it panic.
-    let (now, before) = (sim.now, format!("{:?}", sim.driver(3)));
+    let now = sim.now;
+    let before = format!("{:?}", sim.driver(3));
     (1..=40).for_each(|tick| sim.driver(3).tick(now + tick));
     sim.driver(3).campaign(now + 41);
     for n in [1, 2] {

@@ -21,7 +21,9 @@ pub(super) fn durable_writes(target: &Target, time: Duration) -> io::Result<Opti
 }
 
 fn p50(target: &Target, dsync: DsyncMethod, time: Duration) -> io::Result<f64> {
-    let (cpus, deadline, (done, result)) = (cpus_allowed()?, Instant::now() + time, mpsc::channel());
+    let cpus = cpus_allowed()?;
+    let deadline = Instant::now() + time;
+    let (done, result) = mpsc::channel();
     let path = format!("/proc/self/fd/{}", target.plain.as_raw_fd());
     thread::scope(|scope| {
         for _ in &cpus {
@@ -34,7 +36,8 @@ fn p50(target: &Target, dsync: DsyncMethod, time: Duration) -> io::Result<f64> {
 }
 
 async fn write_until(backend: impl IoBackend, path: String, deadline: Instant) -> io::Result<Samples> {
-    let (file, mut samples) = (backend.open(path.as_ref(), Access::DURABLE).await?, Samples::new());
+    let file = backend.open(path.as_ref(), Access::DURABLE).await?;
+    let mut samples = Samples::new();
     while samples.count() == 0 || Instant::now() < deadline {
         let mut buf = backend.buf(BLOCK_BYTES);
         // Some disks skip blocks of zeros.

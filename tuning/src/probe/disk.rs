@@ -116,7 +116,8 @@ fn on_threads(
     let results: Vec<io::Result<Samples>> = thread::scope(|scope| {
         let running: Vec<_> = (0..threads)
             .map(|thread| {
-                let (barrier, work) = (&barrier, &work);
+                let barrier = &barrier;
+                let work = &work;
                 scope.spawn(move || {
                     barrier.wait();
                     work(thread, Instant::now() + time)

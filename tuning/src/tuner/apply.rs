@@ -34,7 +34,8 @@ pub(super) fn apply(log: &mut UndoLog<'_>, changes: &mut [Change], write: Writer
 
 /// Restores the original values. The log keeps those that failed, for another attempt.
 pub(super) fn undo(log: &mut UndoLog<'_>, write: Writer<'_>) -> io::Result<Vec<Change>> {
-    let (root, mut changes) = (log.root, Vec::new());
+    let root = log.root;
+    let mut changes = Vec::new();
     log.entries.retain(|path, entry| {
         let now = read(root, path);
         if !root.exists(path) || now.as_ref() == Some(&entry.original) {

@@ -48,11 +48,13 @@ fn parse_mask(mask: &str) -> Option<BTreeSet<u16>> {
 
 /// Parses a list on the kernel command line. `N` is the last CPU, and `0-7:2/4` is the first two of every four.
 fn parse_parameter(list: &str, last: u16) -> Option<BTreeSet<u16>> {
-    let (list, mut cpus) = (list.replace("all", "0-N").replace('N', &last.to_string()), BTreeSet::new());
+    let list = list.replace("all", "0-N").replace('N', &last.to_string());
+    let mut cpus = BTreeSet::new();
     for part in list.split(',').skip_while(|flag| flag.starts_with(char::is_lowercase)) {
         let (range, stride) = part.split_once(':').unwrap_or((part, "1/1"));
         let (used, size) = stride.split_once('/')?;
-        let (used, size): (usize, std::num::NonZeroUsize) = (used.parse().ok()?, size.parse().ok()?);
+        let used: usize = used.parse().ok()?;
+        let size: std::num::NonZeroUsize = size.parse().ok()?;
         cpus.extend(
             parse_list(range)?
                 .into_iter()

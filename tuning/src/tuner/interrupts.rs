@@ -25,7 +25,8 @@ pub(super) fn plan(planner: &mut Planner<'_>) {
         Ok(found) => found,
         Err(cause) => return planner.notes.push(format!("network interrupts are not tuned: {cause}")),
     };
-    let (mut placed, mut queues_placed) = (BTreeSet::new(), 0);
+    let mut placed = BTreeSet::new();
+    let mut queues_placed = 0;
     let table = root.text("/proc/interrupts").unwrap_or_default();
     for card in root.list("/sys/class/net") {
         let mut device = format!("/sys/class/net/{card}/device");

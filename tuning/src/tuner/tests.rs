@@ -98,7 +98,8 @@ fn profiles_replace_each_other_and_undo_returns_to_the_untuned_machine() {
 #[test]
 fn undo_restores_everything_after_a_kill_before_or_after_any_write() {
     let survives = |steps: &usize| {
-        let (machine, left) = (Machine::new(), Cell::new(*steps));
+        let machine = Machine::new();
+        let left = Cell::new(*steps);
         let step = || left.set(left.get().checked_sub(1).unwrap_or_else(|| resume_unwind(Box::new(()))));
         let mortal = |root: &Root, path: &str, value: &str| {
             step();

@@ -62,10 +62,8 @@ impl UndoLog<'_> {
     pub(super) fn save(&self) -> io::Result<()> {
         let path = self.root.path(FILE);
         if !self.entries.is_empty() {
-            let (contents, new) = (
-                Contents { boot_id: boot_id(self.root), entries: self.entries.clone() },
-                path.with_extension("new"),
-            );
+            let contents = Contents { boot_id: boot_id(self.root), entries: self.entries.clone() };
+            let new = path.with_extension("new");
             let mut file = File::options().create(true).write(true).truncate(true).mode(0o644).open(&new)?;
             file.write_all(&serde_json::to_vec_pretty(&contents)?)?;
             file.sync_all()?;

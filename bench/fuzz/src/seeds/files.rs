@@ -73,7 +73,8 @@ fn journals() -> Vec<Seed> {
         shard: ShardId(0),
         mark_idle: Duration::from_millis(1),
     };
-    let (world, path) = (MemWorld::new(), spec.dir.join("J0000"));
+    let world = MemWorld::new();
+    let path = spec.dir.join("J0000");
     let end = on_core(&world, |backend| async move {
         backend.create_dir_all(&spec.dir).await.expect("made");
         journal::format(&backend, &spec, |_, _| {}).await.expect("a fresh directory is formatted");
@@ -103,7 +104,8 @@ async fn write_journal(backend: &MemBackend, spec: JournalSpec, report: &ScanRep
         FrameKind::Reset,
     ];
     let journal = Rc::new(Journal::open(backend, spec, report).await.expect("a fresh journal opens"));
-    let (writing, (sender, ends)) = (journal.clone(), std::sync::mpsc::channel());
+    let writing = journal.clone();
+    let (sender, ends) = std::sync::mpsc::channel();
     let on_durable =
         move |durable: journal::Durable| sender.send(durable.lsn_end).expect("the receiver is alive");
     let writer = backend.spawn(async move { writing.run_writer(on_durable).await });
@@ -165,7 +167,8 @@ fn stored(number: u64) -> BatchRef {
     let mut bytes = batch(Compression::None, 3, None).to_vec();
     assign(&mut bytes, Offset(number * 4), 1);
     let view = BatchView::parse(&bytes).expect("just built");
-    let (last_offset, max_timestamp) = (view.last_offset().0, view.max_timestamp().0);
+    let last_offset = view.last_offset().0;
+    let max_timestamp = view.max_timestamp().0;
     BatchRef {
         index: number + 2,
         term: 1,

@@ -11,7 +11,8 @@ pub(super) fn seeds() -> Vec<Seed> {
         for version in [first, last] {
             let header = Header { api: row.api, version, correlation: 1 };
             // The targets select API and version by the first two bytes.
-            let (picked, body) = ([place as u8, (version - first) as u8], example(header));
+            let picked = [place as u8, (version - first) as u8];
+            let body = example(header);
             let name = format!("{}-{version}", row.name);
             seeds.push(seed("kafka_request", &*name, [&picked, &body[..]].concat()));
             let len = (body.len() as u16).to_be_bytes();

@@ -12,7 +12,8 @@ const CERTIFICATE: &[u8] = include_bytes!("certificate.pem");
 
 pub(super) fn seeds() -> Vec<Seed> {
     // The targets use nonces of zeros, and a newline between two messages.
-    let (nonce, proof) = ("0".repeat(48), format!("{}=", "A".repeat(43)));
+    let nonce = "0".repeat(48);
+    let proof = format!("{}=", "A".repeat(43));
     let issuer = TestIssuer::new(1);
     let claims = r#"{"iss":"issuer","aud":["audience"],"sub":"app","exp":9.5,"nbf":1,"iat":0}"#;
     vec![

@@ -145,7 +145,8 @@ fn security() -> Vec<Seed> {
     let acl = Acl { host: "::1".into(), ..Acl::allow("User:*", Operation::All, ResourceType::Group, "*") };
     let entity =
         QuotaEntity { user: Some(QuotaName::Default), client_id: Some(QuotaName::Named("c".into())) };
-    let (name, upsert) = ("new".into(), vec![credential()]);
+    let name = "new".into();
+    let upsert = vec![credential()];
     let changes = [
         ("init", security_init()),
         ("mode", SecurityChange::SetMode(SecurityMode::Observe)),
@@ -159,7 +160,8 @@ fn security() -> Vec<Seed> {
             SecurityChange::DeleteAcls(AclFilter { host: Some("*".into()), ..AclFilter::default() }),
         ),
     ];
-    let (mut state, mut seeds) = (secured(), Vec::new());
+    let mut state = secured();
+    let mut seeds = Vec::new();
     for (name, change) in changes {
         if name == "delete-user" {
             seeds.push(seed("metadata_snapshot", "security", state.snapshot()));

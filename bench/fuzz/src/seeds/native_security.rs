@@ -38,7 +38,8 @@ pub(super) fn seeds() -> Vec<Seed> {
 }
 
 fn pair<R: Request>(request: &R, reply: &R::Reply) -> [Seed; 2] {
-    let (mut request_body, mut reply_frame) = (BytesMut::new(), BytesMut::new());
+    let mut request_body = BytesMut::new();
+    let mut reply_frame = BytesMut::new();
     request.put(&mut request_body);
     encode_reply::<R>(1, reply, &mut reply_frame);
     [("request", &request_body[..]), ("reply", &reply_frame[FRAME_HEADER_BYTES..])].map(|(target, body)| {

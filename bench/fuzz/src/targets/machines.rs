@@ -63,19 +63,23 @@ pub(crate) fn bootstrapped(init: Init) -> Metadata {
 
 /// The initialization of security.
 pub(crate) fn security_init() -> SecurityChange {
-    let (admin, credentials) = ("admin".into(), vec![credential()]);
+    let admin = "admin".into();
+    let credentials = vec![credential()];
     SecurityChange::Init { mode: SecurityMode::Enforce, secret: [1; 32], admin, credentials }
 }
 
 pub(crate) fn credential() -> ScramCredential {
-    let (salt, stored_key, server_key) = (vec![2; 16], vec![3; 32], vec![4; 32]);
+    let salt = vec![2; 16];
+    let stored_key = vec![3; 32];
+    let server_key = vec![4; 32];
     ScramCredential { mechanism: ScramMechanism::Sha256, iterations: 4096, salt, stored_key, server_key }
 }
 
 /// A cluster with security, a second user and one ACL.
 pub(crate) fn secured() -> Metadata {
     let mut state = bootstrapped(cluster());
-    let (name, upsert) = ("app".into(), vec![credential()]);
+    let name = "app".into();
+    let upsert = vec![credential()];
     for change in [
         security_init(),
         SecurityChange::AlterUser { name, upsert, delete: Vec::new(), must_be_new: true },

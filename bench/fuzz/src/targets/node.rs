@@ -47,7 +47,8 @@ impl Observer for StartObserver {
 pub(super) fn kafka_node(data: &[u8]) {
     let requests = requests(data);
     let mut machine = MemMachine::new(MemWorld::new(), 1);
-    let (observer, handle) = (Arc::new(StartObserver::default()), Arc::new(Handle::new(1)));
+    let observer = Arc::new(StartObserver::default());
+    let handle = Arc::new(Handle::new(1));
     let mut all: Vec<Main<MemBackend>> = mains(&mut machine, 1, config(), observer.clone(), handle.clone());
     let fuzzing_client = async move |backend: MemBackend| {
         let node = loop {

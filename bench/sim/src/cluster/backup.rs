@@ -137,7 +137,8 @@ pub(super) async fn back_up_once(
     // Longer pauses would outlast every hold on markers.
     let pause_ms_max = if plan.transactions.is_some() { 64 } else { 512 };
     let outcome = Rc::new(RefCell::new(None));
-    let (nodes, shared) = (plan.nodes, outcome.clone());
+    let nodes = plan.nodes;
+    let shared = outcome.clone();
     let main = move |backend: MemBackend| async move {
         let client = NativeClient::at(&backend, "backup", sim_node::native(0));
         let mut source = ClusterSource { backend: backend.clone(), client, nodes, pause_ms_max, rng };

@@ -48,10 +48,14 @@ impl Campaign {
     /// The resume file belongs to another run, or cannot be read or written.
     pub fn run(&self, bar: &ProgressBar) -> io::Result<bool> {
         let mut resumed = self.resume_file()?;
-        let (began, before) = (Instant::now(), resumed.spent);
-        let (mut stats, mut failed) = (Stats::default(), None);
-        let (clean, open_to) = (resumed.clean.clone(), resumed.broken.last().copied());
-        let (next, more) = (AtomicU64::new(resumed.first), self.seeds.1 - self.seeds.0);
+        let began = Instant::now();
+        let before = resumed.spent;
+        let mut stats = Stats::default();
+        let mut failed = None;
+        let clean = resumed.clean.clone();
+        let open_to = resumed.broken.last().copied();
+        let next = AtomicU64::new(resumed.first);
+        let more = self.seeds.1 - self.seeds.0;
         let last = resumed.first.saturating_add(more);
         let is_wanted = |seed: &u64| {
             Some(*seed) <= open_to || self.time.map_or(*seed <= last, |time| before + began.elapsed() < time)
@@ -81,7 +85,8 @@ impl Campaign {
         })?;
         bar.finish_and_clear();
         failed.inspect(|verdict| self.report(verdict));
-        let (seconds, seeds) = (resumed.spent.as_secs_f64(), resumed.clean.len() + resumed.broken.len());
+        let seconds = resumed.spent.as_secs_f64();
+        let seeds = resumed.clean.len() + resumed.broken.len();
         println!("{stats}");
         println!("{seeds} seeds in {seconds:.1} s: {:.2} seeds/s", seeds as f64 / seconds);
         if !resumed.broken.is_empty() {
@@ -93,12 +98,15 @@ impl Campaign {
     fn resume_file(&self) -> io::Result<ResumeFile> {
         let Some(path) = &self.resume else { return Ok(ResumeFile::new(self.seeds.0)) };
         let drawn = format!("drawn of {}", scenarios().count());
-        let (scenario, outage) = (self.scenario.map_or(drawn.as_str(), |one| one.name), self.outage_max);
+        let scenario = self.scenario.map_or(drawn.as_str(), |one| one.name);
+        let outage = self.outage_max;
         let about = format!("scenario {scenario}, outages of {outage:?}, except {:?}", self.except);
         let resumed = ResumeFile::open(path, &about, self.seeds.0)
             .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
         if !resumed.spent.is_zero() {
-            let (first, done, open) = (resumed.first, resumed.clean.len(), resumed.broken.len());
+            let first = resumed.first;
+            let done = resumed.clean.len();
+            let open = resumed.broken.len();
             println!("resuming the run from seed {first}: {done} passed, {open} failed");
         }
         Ok(resumed)
@@ -133,7 +141,9 @@ impl Campaign {
             }
         }
         shrunk.event_log.iter().for_each(|line| println!("  {line}"));
-        let (seed, name, outage) = (verdict.plan.seed, verdict.plan.scenario, self.outage_max.as_millis());
+        let seed = verdict.plan.seed;
+        let name = verdict.plan.scenario;
+        let outage = self.outage_max.as_millis();
         println!(
             "\nagain: cargo run --profile simulation -p flumen-sim -- --cluster --seed {seed} --scenario {name} --outage-ms {outage} --trace"
         );

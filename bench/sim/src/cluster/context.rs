@@ -197,7 +197,8 @@ impl ClusterContext {
         key: PartitionKey,
         len: usize,
     ) -> (RecordId, Vec<u8>) {
-        let (topic, at) = (self.name_of(key), self.backend.now().0);
+        let topic = self.name_of(key);
+        let at = self.backend.now().0;
         let mut oracle = self.observed.oracle.borrow_mut();
         let id = oracle.ledger.next_id();
         let number = Some(key.number);
@@ -362,7 +363,8 @@ impl ClusterContext {
             .filter(|sim_node| sim_node.was_silent_for(OUT_OF_SYNC_AFTER, acked.since))
             .count();
         if self.plan.nodes - gone < self.plan.replicas_min as usize {
-            let (node, wanted) = (acked.node + 1, self.plan.replicas_min);
+            let node = acked.node + 1;
+            let wanted = self.plan.replicas_min;
             let what = format!(
                 "node {node} acked {} while {gone} nodes were offline, but min.insync.replicas is {wanted}",
                 acked.ids[0]

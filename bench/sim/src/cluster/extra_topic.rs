@@ -29,7 +29,8 @@ pub(super) async fn create(
         .with_replication_factor(-1)
         .with_configs(settings.into_iter().map(config).collect());
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
-    let (until, mut error) = (context.backend.now().plus(BOOTSTRAP_TIMEOUT), None);
+    let until = context.backend.now().plus(BOOTSTRAP_TIMEOUT);
+    let mut error = None;
     while context.backend.now() < until && !context.observed.has_violation() {
         let response: Option<CreateTopicsResponse> = client.request(Api::CreateTopics, &request).await;
         error = response.and_then(|mut response| response.topics.pop()?.error_message).or(error);

@@ -168,7 +168,8 @@ impl ClusterFault {
         let other = (at + self.other) % context.plan.nodes;
         context.log(|| format!("FAULT: {}", FaultDescription(&self, at, other)));
         context.count(&format!("cluster fault: {:?}", self.kind), 1);
-        let (sim_node, duration) = (context.sim_nodes[at].clone(), self.duration);
+        let sim_node = context.sim_nodes[at].clone();
+        let duration = self.duration;
         match self.kind {
             FaultKind::Kill => sim_node.kill(duration),
             FaultKind::KillTwo => [at, other].iter().for_each(|node| context.sim_nodes[*node].kill(duration)),
@@ -204,8 +205,9 @@ impl ClusterFault {
     }
 
     async fn inject_link_fault(&self, context: &ClusterContext, at: usize, other: usize) {
-        let (machine, peer, duration) =
-            (&context.sim_nodes[at].machine, &context.sim_nodes[other].machine, self.duration);
+        let machine = &context.sim_nodes[at].machine;
+        let peer = &context.sim_nodes[other].machine;
+        let duration = self.duration;
         let others = || {
             context.sim_nodes.iter().map(|sim_node| &sim_node.machine).filter(|one| one.ip() != machine.ip())
         };
@@ -251,7 +253,8 @@ impl ClusterFault {
 
     /// Pauses the process repeatedly for 100 to 300 ms, each too short for the node to detect as a stall.
     async fn starve(&self, context: &ClusterContext, sim_node: &SimNode) {
-        let (process, until) = (sim_node.process(), context.backend.now().plus(self.duration));
+        let process = sim_node.process();
+        let until = context.backend.now().plus(self.duration);
         while context.backend.now() < until {
             process.pause();
             context.backend.sleep(Duration::from_millis(100 + u64::from(self.severity) / 5)).await;
@@ -261,7 +264,8 @@ impl ClusterFault {
     }
 
     async fn delay_disk(&self, context: &ClusterContext, sim_node: &SimNode) {
-        let (disk, until) = (sim_node.machine.world(), context.backend.now().plus(self.duration));
+        let disk = sim_node.machine.world();
+        let until = context.backend.now().plus(self.duration);
         while context.backend.now() < until {
             match self.kind {
                 FaultKind::PausingDisk => disk.hang_disk(Duration::from_millis(150)),
@@ -273,7 +277,8 @@ impl ClusterFault {
     }
 
     async fn inject_machine_fault(&self, context: &ClusterContext, sim_node: &SimNode) {
-        let (machine, duration) = (&sim_node.machine, self.duration);
+        let machine = &sim_node.machine;
+        let duration = self.duration;
         match self.kind {
             FaultKind::SlowDisk => {
                 sim_node.set_slow(true);
@@ -318,8 +323,10 @@ impl ClusterFault {
                 let rate = |per_million| Rate::per_million(per_million * self.severity).into();
                 sim_node.inject_disk_errors();
                 sim_node.change_faults(|faults| {
-                    (faults.disk.read_error, faults.disk.write_error) = (rate(30), rate(10));
-                    (faults.disk.flush_error, faults.disk.dir_flush_error) = (rate(100), rate(100));
+                    faults.disk.read_error = rate(30);
+                    faults.disk.write_error = rate(10);
+                    faults.disk.flush_error = rate(100);
+                    faults.disk.dir_flush_error = rate(100);
                 });
                 context.backend.sleep(duration).await;
                 sim_node.change_faults(|faults| faults.disk = Default::default());
@@ -351,7 +358,9 @@ struct FaultDescription<'a>(&'a ClusterFault, usize, usize);
 impl fmt::Display for FaultDescription<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let FaultDescription(fault, at, other) = self;
-        let (at, other, duration) = (at + 1, other + 1, fault.duration);
+        let at = at + 1;
+        let other = other + 1;
+        let duration = fault.duration;
         let trigger = || format!("after {} changes of {}", fault.trigger.changes, fault.trigger.path);
         match fault.kind {
             FaultKind::Kill => write!(f, "node {at} is killed, for {duration:?}"),

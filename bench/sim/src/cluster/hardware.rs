@@ -30,7 +30,8 @@ pub(super) const SCENARIOS: [ClusterScenario; 5] = [
         "The leader's disk lags, pauses or hangs, and other faults follow.",
         &FaultKind::ALL,
         |rng, plan| {
-            (plan.has_aggressive_clients, plan.has_slow_disks) = (true, rng.one_in(3));
+            plan.has_aggressive_clients = true;
+            plan.has_slow_disks = rng.one_in(3);
             plan.cores = plan.cores.min(2);
             add_slow_leader(rng, plan);
         },
@@ -101,7 +102,9 @@ fn add_failed_drive(rng: &mut Rng, plan: &mut ClusterPlan) {
 }
 
 fn use_five_replicas(rng: &mut Rng, plan: &mut ClusterPlan) {
-    (plan.nodes, plan.replicas, plan.cores) = (5, 5, 1);
+    plan.nodes = 5;
+    plan.replicas = 5;
+    plan.cores = 1;
     for fault in &mut plan.faults {
         fault.other = 1 + rng.index(4);
         if matches!(fault.target, Target::Node(_)) {
@@ -188,7 +191,8 @@ async fn run_drive_command(
     sim_node: &SimNode,
     is_replaced: bool,
 ) -> Result<(), String> {
-    let (data, result) = (sim_node::data(context.plan.drives), Arc::new(OnceLock::new()));
+    let data = sim_node::data(context.plan.drives);
+    let result = Arc::new(OnceLock::new());
     let shared = result.clone();
     let main = move |backend| async move {
         let _ = shared.set(match is_replaced {

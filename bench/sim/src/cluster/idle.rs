@@ -21,7 +21,9 @@ pub(super) const SCENARIO: ClusterScenario = targeted(
     "The leader of an idle partition fails or is cut off, also while a follower is down; a last write is corrupt.",
     &[],
     |rng, plan| {
-        (plan.nodes, plan.drives, plan.cores) = (3, 2, 2);
+        plan.nodes = 3;
+        plan.drives = 2;
+        plan.cores = 2;
         plan.commands = (0..rng.between(2, 6)).map(|_| rng.below(u64::MAX)).collect();
     },
 );
@@ -52,7 +54,8 @@ pub(super) async fn run(
     machines: Vec<ClusterMachine>,
     observed: Rc<Observations>,
 ) {
-    let (site, rng) = (Site::new(&backend, machines, 0, ALL.len()), rng::stream(plan.seed, 0x1d1e));
+    let site = Site::new(&backend, machines, 0, ALL.len());
+    let rng = rng::stream(plan.seed, 0x1d1e);
     let mut script = Script { site, cluster, observed: observed.clone(), rng, end: 0, last_number: 0 };
     if let Err((invariant, what)) = script.run(plan.commands).await {
         observed.oracle.borrow_mut().report(invariant, what);
@@ -134,7 +137,8 @@ impl Script {
     /// No client contacts the old leader until a new one has acknowledged a record.
     async fn depose(&mut self, leader: usize, down: Option<usize>) -> Checked<()> {
         self.wait(0, 3_000).await;
-        let (others, kind) = ([1, 2].map(|step| (leader + step) % 3), self.rng.index(4));
+        let others = [1, 2].map(|step| (leader + step) % 3);
+        let kind = self.rng.index(4);
         self.note(
             [
                 "the leader loses power",
@@ -144,7 +148,8 @@ impl Script {
             ][kind],
             leader,
         );
-        let (machines, has_power) = (&self.site.machines, kind > 0);
+        let machines = &self.site.machines;
+        let has_power = kind > 0;
         for other in others {
             let links = [(leader, other), (other, leader)];
             for (from, to) in &links[[0..0, 0..1, 1..2, 0..2][kind].clone()] {
@@ -185,7 +190,8 @@ impl Script {
             ALL.into_iter().find(|node| *node != leader && Some(*node) != down).expect("there are three");
         self.wait(40, 400).await;
         [leader, follower].into_iter().for_each(|node| self.site.machines[node].cut_power());
-        let (disk, value) = (self.site.machines[follower].world(), self.last_number.to_le_bytes());
+        let disk = self.site.machines[follower].world();
+        let value = self.last_number.to_le_bytes();
         for (path, bytes) in
             disk.files().into_iter().filter(|(path, _)| path.iter().any(|part| part == "journal"))
         {

@@ -26,7 +26,9 @@ pub(super) const SCENARIO: ClusterScenario = targeted(
     "An operator runs commands at any moment, and starts clones and old snapshots beside a store that loses objects.",
     &[],
     |rng, plan| {
-        (plan.nodes, plan.drives, plan.cores) = ([1, 3, 4][rng.index(3)], 2, 2);
+        plan.nodes = [1, 3, 4][rng.index(3)];
+        plan.drives = 2;
+        plan.cores = 2;
         plan.commands = (0..rng.between(4, 16)).map(|_| rng.below(u64::MAX)).collect();
     },
 );
@@ -167,8 +169,8 @@ impl Operator {
 
     async fn check(&self) {
         let backend = &self.site.backend;
-        let (mut reader, until) =
-            (SiteReader::new(backend, 0..self.site.machines.len()), backend.now().plus(READ_TIMEOUT));
+        let mut reader = SiteReader::new(backend, 0..self.site.machines.len());
+        let until = backend.now().plus(READ_TIMEOUT);
         while !reader.advance().await && backend.now() < until {
             backend.sleep(SECOND / 10).await;
         }

@@ -62,7 +62,8 @@ pub(super) struct Member {
 impl Member {
     /// The second member is static.
     pub(super) fn new(context: &Rc<ClusterContext>, number: u32) -> (Member, Rc<Progress>) {
-        let (at, progress) = (number as usize % context.plan.nodes, Rc::new(Progress::default()));
+        let at = number as usize % context.plan.nodes;
+        let progress = Rc::new(Progress::default());
         let member = Member {
             context: context.clone(),
             number,
@@ -376,7 +377,8 @@ impl Member {
                 .then_some(part.committed_offset)
         });
         let Some(found) = found else { return self.find_coordinator().await };
-        let (window, found) = ((requested_at, self.now()), u64::try_from(found).ok());
+        let window = (requested_at, self.now());
+        let found = u64::try_from(found).ok();
         self.context.count("committed offsets fetched by members", 1);
         self.context.observed.oracle.borrow_mut().committed_found(
             GROUP,

@@ -81,7 +81,8 @@ impl NativeQueue {
                 .report(Invariant::QueueLosesNothing, format!("{TOPIC}: an acked job reaches no worker"));
         }
         self.is_calm.set(true);
-        let (mut client, until) = (self.client(), context.backend.now().plus(RECOVERY_TIMEOUT));
+        let mut client = self.client();
+        let until = context.backend.now().plus(RECOVERY_TIMEOUT);
         while context.backend.now() < until && !context.observed.has_violation() {
             if let Some(first) = self.produce(&mut client).await
                 && drain().await
@@ -115,7 +116,8 @@ impl NativeQueue {
     }
 
     async fn work(self: Rc<Self>, id: u64) {
-        let (context, mut rng) = (&self.context, rng::stream(self.context.plan.seed, 0x7200 + id));
+        let context = &self.context;
+        let mut rng = rng::stream(self.context.plan.seed, 0x7200 + id);
         let acquirer = WorkerEngine::new(context.client_settings(), TOPIC, id, WorkerSettings::default());
         let acquirer = context.drive(acquirer.expect("the settings are valid"));
         let acknowledger = context

@@ -71,7 +71,8 @@ impl Operator {
                 true => [2, 5, 5][self.rng.below(3) as usize],
                 false => self.rng.below(8),
             };
-            let (before, began) = (self.topics[which], self.context.backend.now());
+            let before = self.topics[which];
+            let began = self.context.backend.now();
             match (action, before) {
                 (0..=1, _) => self.delete_records().await,
                 (_, None) | (2..=3, _) if self.stays[which] => self.delete_records().await,
@@ -137,7 +138,8 @@ impl Operator {
     }
 
     async fn create(&mut self, which: usize) {
-        let (name, partitions) = (NAMES[which], self.rng.between(1, PARTITIONS_MAX) as u32);
+        let name = NAMES[which];
+        let partitions = self.rng.between(1, PARTITIONS_MAX) as u32;
         let partitions = if self.context.plan.sync_with_first_records { 1 } else { partitions };
         let config = TopicConfig { partitions, ..TopicConfig::default() };
         let key = self.context.observed.oracle.borrow_mut().topics.requested(name, config, self.now());
@@ -253,7 +255,8 @@ impl Operator {
                 partition_client.request(Api::Produce, &request.with_topic_data(vec![topic])).await;
             let response: Option<ProduceResponse> = response;
             let part = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
-            let (now, name) = (self.now(), self.context.name_of(key));
+            let now = self.now();
+            let name = self.context.name_of(key);
             let base = part.filter(|part| part.error_code == codes::NONE).map(|part| part.base_offset as u64);
             let oracle = &self.context.observed.oracle;
             let Some(base) = base else {
@@ -294,7 +297,8 @@ impl Operator {
                 partition_client.find_leader().await;
                 continue;
             };
-            let (start, words) = (part.low_watermark as u64, self.context.describe(key));
+            let start = part.low_watermark as u64;
+            let words = self.context.describe(key);
             self.context.log(|| format!("{words} now starts at {start}"));
             self.context.count("deletions of records", 1);
             if start < to {

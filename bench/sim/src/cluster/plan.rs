@@ -264,7 +264,8 @@ impl ClusterPlan {
     pub fn of(seed: u64, scenario: &'static ClusterScenario, outage_max: Duration) -> ClusterPlan {
         let mut rng = rng::stream(seed, 0xc91a);
         let cores = [1, 1, 1, 2, 2, 3, 4][rng.below(7) as usize];
-        let (partitions, producers) = (1 + rng.below(3) as u32, 1 + rng.below(2) as u32);
+        let partitions = 1 + rng.below(3) as u32;
+        let producers = 1 + rng.below(2) as u32;
         let large = [0, 0, 5, 20][rng.below(4) as usize];
         let count = if scenario.kinds.is_empty() { 0 } else { rng.between(1, FAULTS_MAX) };
         let faults = (0..count).map(|_| draw_fault(&mut rng, scenario.kinds, outage_max)).collect();

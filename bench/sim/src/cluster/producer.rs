@@ -165,7 +165,8 @@ impl Producer {
     fn settle(&mut self, sequence: i32, base: Option<u64>) {
         let Some(place) = self.open.iter().position(|pending| pending.sequence == sequence) else { return };
         let Some(pending) = self.open.remove(place) else { return };
-        let (now, producer) = (self.context.backend.now().0, self.identity.map_or(0, |(id, _)| id.0));
+        let now = self.context.backend.now().0;
+        let producer = self.identity.map_or(0, |(id, _)| id.0);
         self.context
             .observed
             .stats
@@ -215,7 +216,8 @@ impl Producer {
         let is_large = self.context.plan.is_heavy || self.rng.below(100) < self.context.plan.large;
         let count = if is_large { 1 } else { self.rng.skewed(1, RECORDS_MAX) };
         let bytes_max = if is_large { LARGE_BYTES } else { SMALL_BYTES };
-        let (now, wall) = (self.context.backend.now().0, UnixMillis(self.context.backend.wall_ms()));
+        let now = self.context.backend.now().0;
+        let wall = UnixMillis(self.context.backend.wall_ms());
         let records = (0..count).map(|_| {
             let len = match self.context.plan.is_heavy {
                 true => LARGE_BYTES,

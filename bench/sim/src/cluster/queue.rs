@@ -60,8 +60,8 @@ async fn request_with_retry<T>(
     (invariant, what): (Invariant, &str),
     mut attempt: impl AsyncFnMut(&mut PartitionClient) -> Option<T>,
 ) -> Option<T> {
-    let (mut partition_client, until) =
-        (partition_client(context, topic), context.backend.now().plus(RECOVERY_TIMEOUT));
+    let mut partition_client = partition_client(context, topic);
+    let until = context.backend.now().plus(RECOVERY_TIMEOUT);
     while !context.observed.has_violation() && context.backend.now() < until {
         match attempt(&mut partition_client).await {
             None => partition_client.find_leader().await,
@@ -138,8 +138,8 @@ impl Queue {
     }
 
     async fn feed(self: Rc<Self>) {
-        let (mut partition_client, mut rng) =
-            (partition_client(&self.context, QUEUE), rng::stream(self.context.plan.seed, 0x7001));
+        let mut partition_client = partition_client(&self.context, QUEUE);
+        let mut rng = rng::stream(self.context.plan.seed, 0x7001);
         while !self.context.is_over() {
             let jobs = Vec::from_iter((0..rng.skewed(1, 8)).map(|_| {
                 Job {
@@ -158,7 +158,8 @@ impl Queue {
 
     async fn produce(&self, partition_client: &mut PartitionClient, jobs: &[Job], bytes: u64) -> Option<()> {
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
-        let (wall, value) = (UnixMillis(self.context.backend.wall_ms()), vec![7; bytes as usize]);
+        let wall = UnixMillis(self.context.backend.wall_ms());
+        let value = vec![7; bytes as usize];
         for job in jobs {
             let due = job.due_ms.map(|due| due.to_string());
             let header = due.as_ref().map(|due| (DUE_HEADER.as_bytes(), Some(due.as_bytes())));
@@ -251,7 +252,9 @@ async fn dead_letters(
 ) -> Option<BTreeSet<u64>> {
     let exists = verify::topics(context, partition_client.node()).await.ok()?.contains_key(DEAD_LETTERS);
     let end = if exists { offset_of(partition_client, LATEST).await? } else { 0 };
-    let (mut named, mut next, mut scratch) = (BTreeSet::new(), 0, Vec::new());
+    let mut named = BTreeSet::new();
+    let mut next = 0;
+    let mut scratch = Vec::new();
     while next < end {
         let wanted =
             FetchPartition::default().with_fetch_offset(next as i64).with_partition_max_bytes(1 << 20);

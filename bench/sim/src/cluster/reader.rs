@@ -49,7 +49,8 @@ pub(super) async fn follow(context: Rc<ClusterContext>, part: u32) {
 /// Consumes from random replicas, each time as a client in that node's rack.
 pub(super) async fn follow_any_replica(context: Rc<ClusterContext>, part: u32) {
     let mut partition_client = PartitionClient::new(&context, "rack reader", context.key(part));
-    let (mut rng, mut next) = (rng::stream(context.plan.seed, 0x2800 + u64::from(part)), 0);
+    let mut rng = rng::stream(context.plan.seed, 0x2800 + u64::from(part));
+    let mut next = 0;
     while !context.is_over() {
         let node = rng.index(context.plan.nodes);
         partition_client.connect_to(node);
@@ -71,7 +72,8 @@ pub(super) async fn reread(context: Rc<ClusterContext>, part: u32) {
     let key = context.key(part);
     let mut partition_client = PartitionClient::new(&context, "rereader", key);
     while !context.is_over() {
-        let (mut next, mut since) = (context.start_of(key), context.backend.now());
+        let mut next = context.start_of(key);
+        let mut since = context.backend.now();
         while next < context.end_of(key) && !context.is_over() {
             match fetch(&context, &mut partition_client, next.max(context.start_of(key)), 1 << 18).await {
                 Some((reached, _)) if reached > next => (next, since) = (reached, context.backend.now()),
@@ -145,7 +147,8 @@ async fn fetch_in(
             context.count(&format!("fetches refused: {code}"), 1);
             let trimmed = context.observed.oracle.borrow().topics.part(key).trim_requested;
             if code == Code::OffsetOutOfRange.kafka() && next >= trimmed {
-                let (node, words) = (node + 1, context.describe(key));
+                let node = node + 1;
+                let words = context.describe(key);
                 let what = format!(
                     "node {node} returns OFFSET_OUT_OF_RANGE for {words} at {next}, but all offsets \
                      below {known} were acked or read"
@@ -169,7 +172,8 @@ fn take(
     context.count("records read", reading.records.len() as u64);
     context.log_verbose(|| {
         let ends = reading.batches.last().map(|batch| batch.1);
-        let (node, words) = (node + 1, context.describe(key));
+        let node = node + 1;
+        let words = context.describe(key);
         format!("node {node} returns {words} from {next} to {ends:?}, high watermark {high_watermark}")
     });
     for batch in Batches::new(records) {
@@ -186,7 +190,8 @@ fn take(
 /// The end offset from any node must cover all records that were acked or read.
 fn check_end(context: &ClusterContext, key: PartitionKey, node: usize, what: &str, known: u64, end: u64) {
     if end < known {
-        let (node, words) = (node + 1, context.describe(key));
+        let node = node + 1;
+        let words = context.describe(key);
         let what =
             format!("{what} on node {node} says that {words} ends at {end}, but it ended at {known} before");
         context.report(Invariant::EndOffsetMonotonic, what);
@@ -222,7 +227,8 @@ pub(super) async fn watch_ends(context: Rc<ClusterContext>, part: u32) {
 fn check_start(context: &ClusterContext, key: PartitionKey, node: usize, known: u64, start: u64) {
     context.count("start offsets listed", 1);
     if start < known {
-        let (node, words) = (node + 1, context.describe(key));
+        let node = node + 1;
+        let words = context.describe(key);
         let what = format!(
             "node {node} says that {words} starts at {start}, but all offsets below {known} were \
              deleted before"

@@ -31,7 +31,8 @@ impl ResumeFile {
     /// that affect a seed.
     pub(super) fn open(path: &Path, about: &str, first: u64) -> io::Result<ResumeFile> {
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
-        let (head, mut text) = (format!("flumen-sim {about}, from seed "), String::new());
+        let head = format!("flumen-sim {about}, from seed ");
+        let mut text = String::new();
         if file.read_to_string(&mut text)? == 0 {
             text = format!("{head}{first}\n");
             file.write_all(text.as_bytes())?;
@@ -51,7 +52,8 @@ impl ResumeFile {
         let mut resumed = ResumeFile::new(lines.next()?.strip_prefix(head)?.parse().ok()?);
         for line in lines {
             let mut words = line.split(' ');
-            let (spent_ms, seed) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+            let spent_ms = words.next()?.parse().ok()?;
+            let seed = words.next()?.parse().ok()?;
             resumed.take(seed, words.next()? == "clean", Duration::from_millis(spent_ms));
         }
         Some(resumed)

@@ -66,7 +66,8 @@ pub struct ClusterVerdict {
 
 /// Runs a plan.
 pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
-    let (is_enabled, verbose) = (event_log.is_enabled(), event_log.is_verbose());
+    let is_enabled = event_log.is_enabled();
+    let verbose = event_log.is_verbose();
     let observed = Rc::new(Observations::new(event_log, &plan.except));
     let cluster = MemCluster::new();
     cluster.set_event_log(verbose);
@@ -126,8 +127,10 @@ fn install_formatted_disks(machines: &[ClusterMachine], cores: usize) {
 }
 
 fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], observed: &Rc<Observations>) {
-    let (plan, shared, machines, known) =
-        (plan.clone(), cluster.clone(), machines.to_vec(), observed.clone());
+    let plan = plan.clone();
+    let shared = cluster.clone();
+    let machines = machines.to_vec();
+    let known = observed.clone();
     let seed = plan.seed;
     let script = move |backend: MemBackend| async move {
         if plan.scenario == impatient::SCENARIO.name {
@@ -303,7 +306,8 @@ async fn inject_faults(context: &Rc<ClusterContext>, steady: &[Rc<Progress>]) ->
 /// Injects one fault and checks that the other nodes serve all clients before it ends.
 async fn check_failover(context: &Rc<ClusterContext>, steady: &[Rc<Progress>], fault: ClusterFault) {
     verify::all_clients_served(context, steady).await;
-    let (description, duration) = (format!("{:?} of {:?}", fault.kind, fault.target), fault.duration);
+    let description = format!("{:?} of {:?}", fault.kind, fault.target);
+    let duration = fault.duration;
     let under_way = context.backend.spawn(fault.inject(context.clone()));
     let served_since = context.backend.now().plus(FAILOVER_TIMEOUT).0;
     if !context.wait(duration - CHECK_BEFORE_END).await {

@@ -87,7 +87,8 @@ pub fn run(
 }
 
 fn start(number: usize, machine: &ClusterMachine, shards: usize) -> Node {
-    let (seen, handle) = (Arc::new(NodeObserver::default()), Arc::new(Handle::new(shards)));
+    let seen = Arc::new(NodeObserver::default());
+    let handle = Arc::new(Handle::new(shards));
     let config = sim_node::config(number, REPLICAS, shards);
     let journal_bytes = config.limits.journal_bytes;
     let limits = Limits {
@@ -154,8 +155,9 @@ fn metadata_bytes(nodes: usize, partitions: usize) -> usize {
         Command::FinalizeFeatures { features: Feature::Reassignments.bit() },
     ];
     let creations = topics(partitions).zip(0..).map(|((name, partitions), id_bits)| {
-        let (name, settings, replication) =
-            (TopicName::new(&name).expect("a plain name"), Default::default(), Default::default());
+        let name = TopicName::new(&name).expect("a plain name");
+        let settings = Default::default();
+        let replication = Default::default();
         Command::CreateTopic(CreateTopic {
             name,
             id_bits,

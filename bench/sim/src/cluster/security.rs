@@ -69,7 +69,8 @@ pub(super) async fn begin(context: &Rc<ClusterContext>) -> Option<Rc<Progress>> 
 impl SharedTopic {
     /// Records which version of the security tables all shards of a node have applied.
     async fn watch(self: Rc<Self>, node: usize) {
-        let (context, sim_node) = (&self.context, &self.context.sim_nodes[node]);
+        let context = &self.context;
+        let sim_node = &self.context.sim_nodes[node];
         while !context.is_over() {
             let since = context.backend.now().0;
             let reports = sim_node.reports().await;

@@ -77,7 +77,8 @@ impl SequencedTopic {
     }
 
     async fn write(self: Rc<Self>, writer: usize) {
-        let (context, progress) = (&self.context, &self.progress[writer]);
+        let context = &self.context;
+        let progress = &self.progress[writer];
         let mut rng = rng::stream(context.plan.seed, 0xb039 + writer as u64);
         // The first writer outlasts all faults, and so must learn every outcome.
         let delivery_timeout = Duration::from_secs([600, 2][writer]);
@@ -85,7 +86,8 @@ impl SequencedTopic {
             Settings { delivery_timeout, ..context.client_settings() },
             ProducerSettings::default(),
         );
-        let (producer, mut end) = (context.drive(engine.expect("the settings are valid")), Offset(0));
+        let producer = context.drive(engine.expect("the settings are valid"));
+        let mut end = Offset(0);
         while !context.is_over() {
             let mut pending = self.send_chain(&producer, end, &mut rng).await;
             while pending > 0 {
@@ -126,10 +128,11 @@ impl SequencedTopic {
         mut next: Offset,
         rng: &mut Rng,
     ) -> u64 {
-        let (length, mut behind) = (rng.between(1, 6), None);
+        let length = rng.between(1, 6);
+        let mut behind = None;
         for _ in 0..length {
-            let (tag, expected) =
-                (self.appends.borrow().len(), (self.writers == Writers::Conditional).then_some(next));
+            let tag = self.appends.borrow().len();
+            let expected = (self.writers == Writers::Conditional).then_some(next);
             let count = expected.map_or(1, |_| rng.between(1, 2));
             // A large batch bypasses the journal.
             let value = format!("{tag}{}", " ".repeat(if rng.one_in(200) { 200_000 } else { 100 }));
@@ -165,14 +168,15 @@ impl SequencedTopic {
         let named = |append: &Append| {
             append.result.as_ref()?.as_ref().map_or_else(Error::end_offset, |offset| Some((*offset)?.plus(1)))
         };
-        let (context, end) =
-            (&self.context, self.appends.borrow().iter().filter_map(named).max().unwrap_or_default());
+        let context = &self.context;
+        let end = self.appends.borrow().iter().filter_map(named).max().unwrap_or_default();
         let engine = SubscriberEngine::new(context.client_settings(), SubscriberSettings::default());
         let subscriber = context.drive(engine.expect("the settings are valid"));
         subscriber.act(|engine, _| engine.add_topic(TOPIC));
         context
             .until(RECOVERY_TIMEOUT, || {
-                let (mut log, mut is_quiet) = (self.log.borrow_mut(), true);
+                let mut log = self.log.borrow_mut();
+                let mut is_quiet = true;
                 while let Some(Read::Record(record)) = subscriber.act(SubscriberEngine::next_read) {
                     log.push(
                         String::from_utf8_lossy(&record.value.unwrap_or_default())

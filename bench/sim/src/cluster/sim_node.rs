@@ -169,7 +169,8 @@ pub(super) fn config(number: usize, nodes: usize, cores: usize) -> NodeConfig {
 /// delete every record at once.
 fn planned_config(number: usize, plan: &ClusterPlan) -> NodeConfig {
     let mut config = config(number, plan.first_nodes(), plan.cores);
-    (config.data, config.limits.default_replicas) = (data(plan.drives), plan.replicas);
+    config.data = data(plan.drives);
+    config.limits.default_replicas = plan.replicas;
     if number == 1 && plan.changes.is_empty() {
         config.topic_defaults.set("retention.ms", "1").expect("a valid setting");
     }
@@ -223,11 +224,9 @@ fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
     let security = config.security.as_ref().map(|_| security(LoginConfig::default()));
     let config = NodeConfig { security, ..config.clone() };
     let cores = usize::from(config.shards);
-    let (seen, handle) = (
-        Arc::new(NodeObserver::default()),
-        Arc::new(
-            Handle::new(cores).with_object_store(Box::new(flumen_node::simulated::StoreAccess(machine.ip()))),
-        ),
+    let seen = Arc::new(NodeObserver::default());
+    let handle = Arc::new(
+        Handle::new(cores).with_object_store(Box::new(flumen_node::simulated::StoreAccess(machine.ip()))),
     );
     let process =
         machine.start(|machine| mains(machine, cores, config.clone(), seen.clone(), handle.clone()));

@@ -38,7 +38,9 @@ pub(super) const SCENARIO: ClusterScenario = targeted(
     |rng, plan| {
         combined::combine(rng, plan);
         // The checks of producer ids and committed offsets need records in the main topic.
-        (plan.has_standby, plan.producers, plan.large) = (true, 1, 0);
+        plan.has_standby = true;
+        plan.producers = 1;
+        plan.large = 0;
     },
 );
 
@@ -120,7 +122,8 @@ impl Standby {
     }
 
     async fn run(self: Rc<Self>) {
-        let (context, mut rng) = (&self.context, rng::stream(self.context.plan.seed, 0x57a9));
+        let context = &self.context;
+        let mut rng = rng::stream(self.context.plan.seed, 0x57a9);
         let servers = (0..context.plan.nodes).map(|node| sim_node::kafka(node).to_string()).collect();
         let new = NewMirror {
             name: name(),
@@ -181,9 +184,11 @@ impl Standby {
     }
 
     async fn inject_fault(&self, rng: &mut Rng) {
-        let (context, node, time) =
-            (&self.context, rng.index(NODES), Duration::from_millis(rng.skewed(20, 3000)));
-        let (machine, process) = (&self.machines[node], self.processes.borrow()[node].clone());
+        let context = &self.context;
+        let node = rng.index(NODES);
+        let time = Duration::from_millis(rng.skewed(20, 3000));
+        let machine = &self.machines[node];
+        let process = self.processes.borrow()[node].clone();
         let between_sites = || {
             self.machines
                 .iter()
@@ -254,8 +259,8 @@ impl Standby {
 
     /// Runs once the source is quiet.
     pub(super) async fn finish(&self) {
-        let ((mut history, early), (mut source, mut standby)) =
-            (self.readers.pop().await.expect("it stays open"), self.new_readers());
+        let (mut history, early) = self.readers.pop().await.expect("it stays open");
+        let (mut source, mut standby) = self.new_readers();
         // A lost response to the promotion would lose its warnings too.
         if let Ok(rehearsal) = self.call(Operation::CheckPromotion { name: name(), topics: Vec::new() }).await
         {
@@ -313,7 +318,8 @@ impl Standby {
     }
 
     async fn check_consumers(&self, source: &SiteReader, standby: &SiteReader) -> Result<(), String> {
-        let (expected, found) = (Consumers::of(source).await, Consumers::of(standby).await);
+        let expected = Consumers::of(source).await;
+        let found = Consumers::of(standby).await;
         let (expected, found) = expected.zip(found).ok_or("the groups cannot be read")?;
         match expected.check(source, &found, standby, &self.warnings.borrow()) {
             Ok(count) => self.context.count("standby: committed offsets compared", count),

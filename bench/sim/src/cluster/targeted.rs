@@ -36,8 +36,12 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
             FaultKind::Stop,
         ],
         |rng, plan| {
-            (plan.partitions, plan.producers, plan.cores) = (1, 2, 1);
-            (plan.has_aggressive_clients, plan.has_operator, plan.members) = (true, false, 0);
+            plan.partitions = 1;
+            plan.producers = 2;
+            plan.cores = 1;
+            plan.has_aggressive_clients = true;
+            plan.has_operator = false;
+            plan.members = 0;
             in_turn(rng, plan, Target::Leader);
         },
     ),
@@ -48,7 +52,9 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         |rng, plan| {
             plan.committers = if rng.one_in(2) { 1 } else { 5 };
             (plan.partitions, plan.producers, plan.cores) = (1, 1, 1);
-            (plan.has_aggressive_clients, plan.has_operator, plan.members) = (true, false, 0);
+            plan.has_aggressive_clients = true;
+            plan.has_operator = false;
+            plan.members = 0;
             in_turn(rng, plan, Target::Coordinator);
         },
     ),
@@ -57,8 +63,13 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         "A deposed leader gets so little CPU that its timers run slow, and clients still read from it.",
         &[FaultKind::Starve],
         |rng, plan| {
-            (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
-            (plan.has_aggressive_clients, plan.has_operator, plan.members) = (true, false, 0);
+            plan.partitions = 1;
+            plan.producers = 2;
+            plan.cores = 1;
+            plan.replicas_min = 1;
+            plan.has_aggressive_clients = true;
+            plan.has_operator = false;
+            plan.members = 0;
             plan.faults.truncate(1);
             target_leader(rng, plan, (4_000, 5_000));
         },
@@ -69,8 +80,13 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
          that timed out.",
         &[FaultKind::DropInbound],
         |rng, plan| {
-            (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
-            (plan.has_aggressive_clients, plan.has_operator, plan.members) = (true, false, 0);
+            plan.partitions = 1;
+            plan.producers = 2;
+            plan.cores = 1;
+            plan.replicas_min = 1;
+            plan.has_aggressive_clients = true;
+            plan.has_operator = false;
+            plan.members = 0;
             plan.faults.truncate(1);
             target_leader(rng, plan, (4_000, 5_000));
         },
@@ -81,8 +97,12 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         &[FaultKind::Kill, FaultKind::Stop, FaultKind::Power, FaultKind::CutFromPeers],
         |rng, plan| {
             plan.link_delay = Duration::from_millis(rng.between(10, 60));
-            (plan.has_aggressive_clients, plan.has_slow_disks, plan.cores) = (true, rng.one_in(2), 1);
-            (plan.members, plan.committers, plan.has_operator) = (3, 2, true);
+            plan.has_aggressive_clients = true;
+            plan.has_slow_disks = rng.one_in(2);
+            plan.cores = 1;
+            plan.members = 3;
+            plan.committers = 2;
+            plan.has_operator = true;
             target_leader(rng, plan, (300, 2_500));
             plan.faults.truncate(3);
             if rng.one_in(2) {
@@ -97,8 +117,12 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
          is cut off.",
         &[FaultKind::Kill, FaultKind::HangingDisk, FaultKind::CutFromPeers],
         |rng, plan| {
-            (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
-            (plan.has_aggressive_clients, plan.has_operator) = (rng.one_in(2), false);
+            plan.partitions = 1;
+            plan.producers = 2;
+            plan.cores = 1;
+            plan.replicas_min = 1;
+            plan.has_aggressive_clients = rng.one_in(2);
+            plan.has_operator = false;
             plan.link_delay = Duration::from_millis(rng.between(5, 40));
             let first = plan.faults[0].clone();
             let mut next = |kind, target, least, most| ClusterFault {
@@ -137,7 +161,10 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         "One partition is nearly idle while others fill the journal that it shares with them.",
         &[FaultKind::Cut, FaultKind::Kill, FaultKind::SlowDisk],
         |_, plan| {
-            (plan.is_heavy, plan.partitions, plan.producers, plan.cores) = (true, 3, 1, 1);
+            plan.is_heavy = true;
+            plan.partitions = 3;
+            plan.producers = 1;
+            plan.cores = 1;
             plan.faults.truncate(3);
         },
     ),
@@ -146,10 +173,13 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         "Nodes crash while topics are created and deleted, and restart with stale metadata.",
         &[FaultKind::KillAtChange, FaultKind::PowerAtChange, FaultKind::Power, FaultKind::Blackout],
         |rng, plan| {
-            (plan.has_operator, plan.sync_with_operator) = (true, true);
+            plan.has_operator = true;
+            plan.sync_with_operator = true;
             // Slow down the metadata shard's journal, so that another shard can persist data of a topic that
             // the durable metadata lacks.
-            (plan.cores, plan.partitions, plan.producers) = (2, 1, 1);
+            plan.cores = 2;
+            plan.partitions = 1;
+            plan.producers = 1;
             plan.has_slow_disks = rng.ratio(3, 4);
             plan.slowness =
                 Slowness { files: "/shard-00/journal/", per_million: 500_000, most: Duration::from_secs(1) };
@@ -160,10 +190,13 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
                 fault.trigger.polls = fault.trigger.polls.min(40);
             }
             if rng.one_in(2) {
-                (plan.sync_with_first_records, plan.has_slow_disks, plan.members) = (true, true, 0);
+                plan.sync_with_first_records = true;
+                plan.has_slow_disks = true;
+                plan.members = 0;
                 plan.faults.truncate(2);
                 for fault in &mut plan.faults {
-                    (fault.kind, fault.after) = (FaultKind::Blackout, Duration::ZERO);
+                    fault.kind = FaultKind::Blackout;
+                    fault.after = Duration::ZERO;
                 }
             }
         },
@@ -173,7 +206,9 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         "A node is offline under full load for longer than the others cache the entries that it misses.",
         &[FaultKind::Kill, FaultKind::Isolate, FaultKind::Power],
         |_, plan| {
-            (plan.is_heavy, plan.partitions, plan.producers) = (true, 2, 1);
+            plan.is_heavy = true;
+            plan.partitions = 2;
+            plan.producers = 1;
             plan.faults.truncate(2);
             plan.faults[0].duration = LONG;
         },
@@ -183,8 +218,12 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         "A node that was offline installs a snapshot; it crashes meanwhile, or becomes leader soon after.",
         &[FaultKind::Power, FaultKind::PowerAtChange, FaultKind::Stop],
         |rng, plan| {
-            (plan.is_heavy, plan.has_idle_producers, plan.has_operator) = (true, true, false);
-            (plan.partitions, plan.producers, plan.cores) = (1, 2, 1);
+            plan.is_heavy = true;
+            plan.has_idle_producers = true;
+            plan.has_operator = false;
+            plan.partitions = 1;
+            plan.producers = 2;
+            plan.cores = 1;
             let node = Target::Node(rng.below(NODES as u64) as usize);
             let first = plan.faults[0].clone();
             let outage = Duration::from_millis(rng.between(1_500, 3_000));
@@ -230,7 +269,8 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         "min.insync.replicas requires all replicas and one is offline: nothing may be acked meanwhile.",
         &[FaultKind::Kill, FaultKind::Power, FaultKind::Pause],
         |rng, plan| {
-            (plan.replicas_min, plan.cores) = (3, 1);
+            plan.replicas_min = 3;
+            plan.cores = 1;
             plan.faults.truncate(2);
             for fault in &mut plan.faults {
                 fault.duration = Duration::from_millis(rng.between(4_000, 6_000));
@@ -274,15 +314,20 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         "One disk suffers bit rot, and all its data is read repeatedly while its node is the leader.",
         &[FaultKind::BitRot, FaultKind::Stop],
         |_, plan| {
-            (plan.partitions, plan.producers, plan.cores, plan.large) = (3, 1, 1, 100);
-            (plan.has_rereader, plan.has_operator) = (true, false);
+            plan.partitions = 3;
+            plan.producers = 1;
+            plan.cores = 1;
+            plan.large = 100;
+            plan.has_rereader = true;
+            plan.has_operator = false;
             plan.faults.truncate(3);
             // Keep outages short, because the other replicas must serve the data meanwhile.
             plan.faults.iter_mut().for_each(|one| one.duration = one.duration.min(Duration::from_secs(1)));
-            (plan.faults[0].kind, plan.faults[0].trigger.path) = (FaultKind::BitRot, "/t/".to_string());
+            plan.faults[0].kind = FaultKind::BitRot;
+            plan.faults[0].trigger.path = "/t/".to_string();
             // By then there is more data than the cache holds.
-            (plan.faults[0].after, plan.faults[0].duration) =
-                (Duration::from_secs(1), Duration::from_secs(2));
+            plan.faults[0].after = Duration::from_secs(1);
+            plan.faults[0].duration = Duration::from_secs(2);
         },
     ),
     targeted(
@@ -312,7 +357,8 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
             FaultKind::Stop,
         ],
         |rng, plan| {
-            (plan.nodes, plan.cores) = (5, 1);
+            plan.nodes = 5;
+            plan.cores = 1;
             for fault in &mut plan.faults {
                 if matches!(fault.target, Target::Node(_)) {
                     fault.target = Target::Node(rng.below(5) as usize);
@@ -326,8 +372,12 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
          retry them.",
         &[FaultKind::CutFromPeers],
         |rng, plan| {
-            (plan.partitions, plan.cores, plan.has_sticky_producers) = (1, 1, true);
-            (plan.has_operator, plan.members, plan.replicas_min) = (false, 0, 1);
+            plan.partitions = 1;
+            plan.cores = 1;
+            plan.has_sticky_producers = true;
+            plan.has_operator = false;
+            plan.members = 0;
+            plan.replicas_min = 1;
             plan.faults.truncate(1);
             target_leader(rng, plan, (2_000, 3_000));
         },
@@ -351,7 +401,9 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         ],
         |rng, plan| {
             (plan.partitions, plan.producers, plan.cores, plan.large) = (1, 1, plan.cores.min(2), 0);
-            (plan.has_operator, plan.members, plan.workers) = (false, 0, rng.between(2, 5) as u32);
+            plan.has_operator = false;
+            plan.members = 0;
+            plan.workers = rng.between(2, 5) as u32;
             plan.link_delay = Duration::from_millis(rng.below(3) * rng.below(10));
             for fault in &mut plan.faults {
                 fault.after += Duration::from_millis(rng.between(200, 1_500));

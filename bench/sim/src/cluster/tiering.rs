@@ -97,7 +97,8 @@ impl Tiering {
     }
 
     async fn inject_faults(&self) {
-        let (context, mut rng) = (&self.context, rng::stream(self.context.plan.seed, 0x71e2));
+        let context = &self.context;
+        let mut rng = rng::stream(self.context.plan.seed, 0x71e2);
         while context.wait(Duration::from_millis(rng.below(2000))).await && !context.are_faults_over() {
             let fault = FAULTS[rng.index(FAULTS.len())];
             let percent = match fault {
@@ -117,7 +118,8 @@ impl Tiering {
     }
 
     async fn read(&self) {
-        let (mut history, mut cold) = (self.reader(), self.reader());
+        let mut history = self.reader();
+        let mut cold = self.reader();
         while !self.context.is_over() && self.context.wait(STEP).await {
             if join2(history.advance(), cold.advance()).await.1
                 || self.context.backend.entropy().is_multiple_of(30)
@@ -160,7 +162,8 @@ impl Tiering {
 
     /// Runs once the cluster is quiet.
     pub(super) async fn finish(&self) {
-        let (mut history, mut last) = (self.history.pop().await.expect("it stays open"), self.reader());
+        let mut history = self.history.pop().await.expect("it stays open");
+        let mut last = self.reader();
         self.retry(async || {
             history.advance().await.then_some(()).ok_or("a partition cannot be read")?;
             self.check_uploaded(&history).await
@@ -205,7 +208,8 @@ impl Tiering {
                 .count("tiering: records only in the store", report["local_start"].as_u64().unwrap_or(0));
         }
         // A leader that was deposed during an upload can leave a manifest until the next sweep.
-        let (objects, mut manifests) = (self.store.objects.borrow(), BTreeMap::<_, u32>::new());
+        let objects = self.store.objects.borrow();
+        let mut manifests = BTreeMap::<_, u32>::new();
         objects
             .keys()
             .filter_map(|key| key.split_once("/manifests/"))

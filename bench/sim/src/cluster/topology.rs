@@ -108,7 +108,8 @@ pub(super) fn plan_changes(
         ClusterFault { after: Duration::from_millis(rng.between(100, 3_000)), target, ..drawn }
     };
     plan.faults = (0..3 * changes.len()).map(spread).collect();
-    (plan.initial_nodes, plan.changes) = (Some(initial_nodes), changes);
+    plan.initial_nodes = Some(initial_nodes);
+    plan.changes = changes;
 }
 
 /// The administrator that applies the topology changes.
@@ -171,7 +172,8 @@ impl TopologyChanger {
     }
 
     async fn make(&mut self, change: Change) -> Option<()> {
-        let (context, at) = (self.context.clone(), self.random_node());
+        let context = self.context.clone();
+        let at = self.random_node();
         match change {
             Change::Join => {
                 let sim_node = &context.sim_nodes[self.next];
@@ -234,12 +236,11 @@ impl TopologyChanger {
             .await?;
         let raft_group = self.rng.pick(&metadata.topics[0].partitions)?.group;
         for turn in 0..self.rng.between(1, 3) {
-            let (mut to, turns_back) = (Vec::new(), turn > 0 && self.rng.one_in(2));
+            let mut to = Vec::new();
+            let turns_back = turn > 0 && self.rng.one_in(2);
             while to.len() < replicas && !turns_back {
-                let (id, shard) = (
-                    node(self.random_node()),
-                    ShardId(self.rng.below(self.context.plan.cores as u64) as u16),
-                );
+                let id = node(self.random_node());
+                let shard = ShardId(self.rng.below(self.context.plan.cores as u64) as u16);
                 to.retain(|(other, _)| *other != id);
                 to.push((id, Some(shard)));
             }
@@ -284,7 +285,8 @@ impl TopologyChanger {
         request: &R,
         is_good: impl Fn(&R::Reply) -> bool,
     ) -> Option<R::Reply> {
-        let (context, mut last) = (self.context.clone(), String::new());
+        let context = self.context.clone();
+        let mut last = String::new();
         let until = context.backend.now().plus(CHANGE_TIMEOUT);
         while context.backend.now() < until {
             match NativeClient::at(&context.backend, "architect", sim_node::native(self.random_node()))

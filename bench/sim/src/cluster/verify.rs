@@ -133,7 +133,8 @@ async fn check_node(context: &Rc<ClusterContext>, sim_node: &SimNode, outstandin
     let wanted: Vec<PartitionKey> =
         context.observed.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
     for key in wanted {
-        let (name, end) = (context.name_of(key), context.observed.oracle.borrow().topics.part(key).end);
+        let name = context.name_of(key);
+        let end = context.observed.oracle.borrow().topics.part(key).end;
         let is_it = |found: &&PartitionEnd| {
             found.number.0 == key.number && topics.get(&name).is_some_and(|topic| *topic == found.topic)
         };
@@ -165,7 +166,8 @@ async fn check_node(context: &Rc<ClusterContext>, sim_node: &SimNode, outstandin
                 .push(format!("node {node} has {} records left to backfill", shard.records_missing));
         }
         if shard.journal_files_free < FREE_FILES_MIN {
-            let (free, live) = (shard.journal_files_free, shard.journal_files_live);
+            let free = shard.journal_files_free;
+            let live = shard.journal_files_live;
             let shard = shard.shard;
             outstanding
                 .full_journals
@@ -261,7 +263,8 @@ async fn read_whole(context: &ClusterContext, partition_client: &mut PartitionCl
     let known = context.observed.oracle.borrow().topics.part(key).known(true);
     let Some(log_start) = offset_of(partition_client, EARLIEST).await else { return false };
     let Some(high_watermark) = offset_of(partition_client, LATEST).await else { return false };
-    let (mut read_to, mut reading) = (log_start, FetchedBatches::default());
+    let mut read_to = log_start;
+    let mut reading = FetchedBatches::default();
     while read_to < high_watermark {
         match fetch(context, partition_client, read_to, 1 << 20).await {
             Some((reached, mut more)) if reached > read_to => {

@@ -118,7 +118,8 @@ impl Scratch {
     /// Splits the bugs into groups whose patches apply together, so that many can be checked at once. Also
     /// returns the errors of patches that do not apply.
     pub fn groups<'f>(&self, bugs: &'f [InjectedBug]) -> (Vec<Vec<&'f InjectedBug>>, Vec<String>) {
-        let (mut groups, mut not_applicable): (Vec<Vec<&InjectedBug>>, _) = (Vec::new(), Vec::new());
+        let mut groups: Vec<Vec<&InjectedBug>> = Vec::new();
+        let mut not_applicable = Vec::new();
         for bug in bugs {
             if let Err(error) = self.changed(&[bug]) {
                 not_applicable.push(error);

@@ -173,7 +173,8 @@ fn main() {
         assert_eq!(Vec::from_iter(&switches.bugs), ["both", "one"]);
 
         let folder = tempfile::tempdir().unwrap();
-        let (source, program) = (folder.path().join("main.rs"), folder.path().join("main"));
+        let source = folder.path().join("main.rs");
+        let program = folder.path().join("main");
         std::fs::write(&source, &switches.files[Path::new("main.rs")]).unwrap();
         let built = Command::new("rustc").arg(source).arg("-o").arg(&program).output().unwrap();
         assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));

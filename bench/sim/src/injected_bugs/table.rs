@@ -35,7 +35,8 @@ pub fn line(outcome: &Outcome) -> String {
             &outcome.failing_without_bug[..failing_without_bug.min(5)]
         ),
     };
-    let (name, time) = (&bug.name, time(outcome));
+    let name = &bug.name;
+    let time = time(outcome);
     format!(
         "{name:<34} {verdict:<9} {seeds:>5} seeds {time:>7}  {:<18} {}{failing_without_bug}",
         source(outcome),

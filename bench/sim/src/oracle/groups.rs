@@ -105,7 +105,8 @@ impl Groups {
     ) {
         let of = self.group(group);
         if of.rebalances.is_recreated(generation, now) {
-            (of.owners, of.fences) = (Owners::default(), Fences::default());
+            of.owners = Owners::default();
+            of.fences = Fences::default();
         }
         of.rebalances.formed(generation, members);
     }

@@ -98,7 +98,8 @@ impl PartitionHistory {
 
     /// Records that a record is at an offset.
     pub fn place(&mut self, offset: u64, sent: &SentRecord, evidence: Evidence, findings: &mut Findings) {
-        let (key, id) = (self.key, sent.id);
+        let key = self.key;
+        let id = sent.id;
         let placed = self.placed.entry(offset).or_insert(PlacedRecord { id, evidence });
         if placed.id != id {
             let what = format!("{key} had {} at {offset}, but has {id} there now", placed.id);

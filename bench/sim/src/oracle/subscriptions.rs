@@ -97,7 +97,8 @@ impl SubscriptionOffsets {
             };
             let bound = kept.delivered.max(log_start(*key));
             if !requested {
-                let (acked, open) = (kept.acked, &kept.open);
+                let acked = kept.acked;
+                let open = &kept.open;
                 let what = format!(
                     "{subscription} is at {position} of {key}; {acked:?} was acked, {open:?} in flight"
                 );

@@ -218,7 +218,8 @@ impl Topics {
         let listed: BTreeMap<&str, &ListedTopic> =
             listing.iter().map(|one| (one.name.as_str(), one)).collect();
         for at in 0..self.runs.len() {
-            let (key, state) = (self.runs[at].key, self.runs[at].state);
+            let key = self.runs[at].key;
+            let state = self.runs[at].state;
             match (state, listed.get(self.runs[at].name.as_str()).copied()) {
                 (TopicState::Gone, _) => {}
                 (TopicState::Live, None) => {

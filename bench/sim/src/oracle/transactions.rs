@@ -153,7 +153,8 @@ mod tests {
             }]);
             history.check(&contents, required).err().map(|found| found.invariant)
         };
-        let (whole, torn) = ([(0, 0), (0, 1)], Some(Invariant::AllOrNothing));
+        let whole = [(0, 0), (0, 1)];
+        let torn = Some(Invariant::AllOrNothing);
         assert_eq!(check(Fate::InDoubt, &whole, true, &[]), None);
         assert_eq!(check(Fate::InDoubt, &[], false, &[]), None);
         assert_eq!(check(Fate::InDoubt, &whole[..1], true, &[]), torn);

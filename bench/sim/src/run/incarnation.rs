@@ -132,9 +132,12 @@ pub(super) fn run_incarnation(
     let handle = Arc::new(Handle::new(plan.cores));
     let mut all: Vec<Main<MemBackend>> =
         mains(&mut machine, plan.cores, config(plan), seen.clone(), handle.clone());
-    let (mine, seen_by, clients, bytes_read) =
-        (shared.clone(), seen.clone(), clients.clone(), world.bytes_read());
-    let (stop_handle, lived) = (handle.clone(), incarnation.clone());
+    let mine = shared.clone();
+    let seen_by = seen.clone();
+    let clients = clients.clone();
+    let bytes_read = world.bytes_read();
+    let stop_handle = handle.clone();
+    let lived = incarnation.clone();
     all.push(Box::new(move |backend| {
         Box::pin(async move {
             let incarnation = lived;
@@ -184,7 +187,8 @@ fn check(
     let in_recovery = killed && !served;
     shared.count("fault: kill before the node was ready", u64::from(in_recovery));
     shared.count("incarnations that ended cleanly", u64::from(!stopped && failed.is_none()));
-    let (at, gone_at) = (seen.at.load(Ordering::Relaxed), seen.gone_at.load(Ordering::Relaxed));
+    let at = seen.at.load(Ordering::Relaxed);
+    let gone_at = seen.gone_at.load(Ordering::Relaxed);
     End { crashed: stopped, failed: failed.is_some(), served, at, gone_at }
 }
 

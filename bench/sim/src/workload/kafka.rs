@@ -48,7 +48,8 @@ impl Catalog {
         let requested_at = backend.now().0;
         let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
         let response: MetadataResponse = rpc.request(Api::Metadata, &request, REQUEST_TIMEOUT).await?;
-        let (mut catalog, now) = (Catalog::default(), backend.now().0);
+        let mut catalog = Catalog::default();
+        let now = backend.now().0;
         let sim = shared.lock();
         for topic in response.topics {
             let Some(name) = topic.name.filter(|_| topic.error_code == 0) else { continue };

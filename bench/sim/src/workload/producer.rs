@@ -179,7 +179,8 @@ impl ProducerTask {
             sim.stats.count("records sent", 1);
             id
         };
-        let (bytes, wall) = (value(id, len), self.backend.wall_ms());
+        let bytes = value(id, len);
+        let wall = self.backend.wall_ms();
         self.driver.act(|engine, now| {
             let record = RecordRef {
                 topic,

@@ -137,7 +137,8 @@ impl RawProducerTask {
                 true
             }
             Response::Refused(error) if error.code == Code::OutOfOrderSequence => {
-                let (key, sequence) = (place.key, partition_state.next_sequence);
+                let key = place.key;
+                let sequence = partition_state.next_sequence;
                 let what = format!(
                     "{key} refuses sequence {sequence}, although all earlier ones were acked: {error}"
                 );

@@ -157,7 +157,8 @@ impl SubscriberTask {
             self.driver.wait_for_change(Duration::from_millis(200)).await;
             let now_behind = self.behind();
             if now_behind != behind {
-                (until, behind) = (self.backend.now().plus(within), now_behind);
+                until = self.backend.now().plus(within);
+                behind = now_behind;
             }
         }
     }
@@ -249,7 +250,9 @@ impl SubscriberTask {
             return;
         }
         let reader = self.reader();
-        let (shared, backend, own) = (&self.shared, &self.backend, &self.own);
+        let shared = &self.shared;
+        let backend = &self.backend;
+        let own = &self.own;
         let topics = self.state().topics.clone();
         let begun = self.driver.act(|engine, now| {
             let positions = engine.positions();
@@ -286,7 +289,8 @@ impl SubscriberTask {
         }
         let positions = self.driver.act(|engine, _| engine.positions());
         let Some((topic, number, offset)) = self.rng.pick(&positions).cloned() else { return };
-        let (back, wall) = (self.rng.below(offset.0 + 10), self.backend.wall_ms());
+        let back = self.rng.below(offset.0 + 10);
+        let wall = self.backend.wall_ms();
         let to = match self.rng.below(5) {
             0 => Start::Earliest,
             1 => Start::Latest,
@@ -294,7 +298,8 @@ impl SubscriberTask {
             _ => Start::Offset(Offset(back)),
         };
         self.shared.count("seeks", 1);
-        let (now, reader) = (self.backend.now().0, self.reader());
+        let now = self.backend.now().0;
+        let reader = self.reader();
         self.shared.lock().oracle.reader_seeks(reader, &topic, number.0, now);
         self.driver.act(|engine, now| engine.seek(&topic, PartitionNumber(number.0), to, now).is_ok());
     }

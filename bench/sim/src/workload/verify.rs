@@ -143,7 +143,8 @@ async fn read_whole(
         GroupState::Damaged => Health::Corrupt(format!("from {:?} on", described.damaged_from)),
         _ => Health::Intact,
     };
-    let (log_start, high_watermark) = (described.log_start.0, described.high_watermark.0);
+    let log_start = described.log_start.0;
+    let high_watermark = described.high_watermark.0;
     let mut whole = FullRead {
         log_start,
         high_watermark,
@@ -288,7 +289,8 @@ async fn take_one(
     appended.expect("a small record fits");
     match rpc.produce(place.shard, place.raft_group, builder.finish()).await {
         Response::Ok(reply) => {
-            let (now, offset) = (backend.now().0, reply.base_offset.0);
+            let now = backend.now().0;
+            let offset = reply.base_offset.0;
             let mut sim = shared.lock();
             sim.stats.count("partitions that accepted a record at the end", 1);
             sim.oracle.acked(id, &place.topic, place.key.number, Some(offset), now);

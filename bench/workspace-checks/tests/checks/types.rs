@@ -31,7 +31,8 @@ fn implemented_type(line: &str) -> Option<&str> {
 fn types_stay_small() {
     let mut counts = BTreeMap::<String, usize>::new();
     for (source, parts) in rust().into_iter().filter(|(source, _)| !source.is_test()) {
-        let (code, mut current) = (without_tests(&parts.code), None);
+        let code = without_tests(&parts.code);
+        let mut current = None;
         for line in code.lines() {
             current = implemented_type(line).or(current).filter(|_| line != "}");
             if let Some((name, (folder, _))) = current.zip(source.path.split_once("/src/"))

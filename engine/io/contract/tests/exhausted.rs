@@ -90,7 +90,8 @@ fn survives<M: Machine>(machine: M, dir: PathBuf) {
 #[test]
 fn operations_fail_without_descriptors_and_recover_afterwards() {
     let cpus = vec![cpus_allowed().unwrap()[0]];
-    let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
+    let spin = Duration::ZERO;
+    let dsync = DsyncMethod::ODsync;
     let config = CoreConfig { cpus: cpus.clone(), spin, dsync, read_only: false };
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let [ring, glommio, plain] = [0, 1, 2].map(|at| dirs[at].path().to_owned());

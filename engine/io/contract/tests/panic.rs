@@ -50,20 +50,23 @@ fn panics<M: Machine>(make: impl FnOnce(Vec<usize>) -> M) {
 #[ignore = "panics on purpose; the test above runs it"]
 fn child_on_glommio() {
     let probe_dir = PathBuf::from(std::env::var_os(DIRECTORY).expect("the test above sets it"));
-    let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
+    let spin = Duration::ZERO;
+    let dsync = DsyncMethod::ODsync;
     panics(|cpus| GlommioMachine::new(GlommioConfig { cpus, spin, dsync, probe_dir }));
 }
 
 #[test]
 #[ignore = "panics on purpose; the test above runs it"]
 fn child_on_the_ring() {
-    let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
+    let spin = Duration::ZERO;
+    let dsync = DsyncMethod::ODsync;
     panics(|cpus| RingMachine::new(CoreConfig { cpus, spin, dsync, read_only: false }));
 }
 
 #[test]
 #[ignore = "panics on purpose; the test above runs it"]
 fn child_on_the_plain_backend() {
-    let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
+    let spin = Duration::ZERO;
+    let dsync = DsyncMethod::ODsync;
     panics(|cpus| PlainMachine::new(CoreConfig { cpus, spin, dsync, read_only: false }));
 }

@@ -25,7 +25,8 @@ struct Region(Range<usize>);
 
 impl Region {
     fn map(len: usize) -> Region {
-        let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        let access = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         // SAFETY: the kernel chooses the address, so no existing memory is affected.
         let start = unsafe { libc::mmap(null_mut(), len, access, flags, -1, 0) };
         if start == libc::MAP_FAILED {

@@ -39,7 +39,8 @@ impl CoreBackend {
         path: &Path,
         call: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
-        let (running, path) = (Rc::clone(&self.running), path.to_owned());
+        let running = Rc::clone(&self.running);
+        let path = path.to_owned();
         async move { running.helper.call(move || call(&path)).await }
     }
 
@@ -158,18 +159,22 @@ impl IoBackend for CoreBackend {
     }
 
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<CoreFile>> + 'static {
-        let (running, path, dsync) = (Rc::clone(&self.running), path.to_owned(), self.dsync);
+        let running = Rc::clone(&self.running);
+        let path = path.to_owned();
+        let dsync = self.dsync;
         let read_only = self.read_only;
         async move { CoreFile::open(running, &path, access, dsync, read_only).await }
     }
 
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (running, path) = (self.writable_core(), path.to_owned());
+        let running = self.writable_core();
+        let path = path.to_owned();
         async move { running?.helper.call(move || std::fs::create_dir_all(path)).await }
     }
 
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (running, path) = (self.writable_core(), path.to_owned());
+        let running = self.writable_core();
+        let path = path.to_owned();
         async move {
             // A read-only backend has nothing to flush.
             let Ok(running) = running else { return Ok(()) };
@@ -178,17 +183,21 @@ impl IoBackend for CoreBackend {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (running, from, to) = (self.writable_core(), from.to_owned(), to.to_owned());
+        let running = self.writable_core();
+        let from = from.to_owned();
+        let to = to.to_owned();
         async move { running?.rename(&from, &to).await }
     }
 
     fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (running, path) = (self.writable_core(), path.to_owned());
+        let running = self.writable_core();
+        let path = path.to_owned();
         async move { running?.remove_file(&path).await }
     }
 
     fn remove_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (running, path) = (self.writable_core(), path.to_owned());
+        let running = self.writable_core();
+        let path = path.to_owned();
         async move { running?.remove_dir(&path).await }
     }
 

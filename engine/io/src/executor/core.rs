@@ -109,7 +109,8 @@ impl Core {
     fn add_task<T: 'static>(self: &Rc<Self>, future: impl Future<Output = T> + 'static) -> TaskHandle<T> {
         let mut tasks = self.tasks.borrow_mut();
         let entry = tasks.vacant_entry();
-        let (core, key) = (Rc::clone(self), entry.key());
+        let core = Rc::clone(self);
+        let key = entry.key();
         let ended = OnDrop::new(move || {
             let waker = core.tasks.borrow_mut().try_remove(key);
             drop(waker);
@@ -125,7 +126,8 @@ impl Core {
 
     /// Yields to all other ready tasks, for at least one iteration of the loop.
     pub(crate) fn yield_now(self: &Rc<Self>) -> impl Future<Output = ()> + 'static {
-        let (core, mut yielded) = (Rc::clone(self), false);
+        let core = Rc::clone(self);
+        let mut yielded = false;
         poll_fn(move |cx| {
             if yielded {
                 return Poll::Ready(());

@@ -74,7 +74,8 @@ impl CoreFile {
             transfer = back;
             match written {
                 Ok(0) => {
-                    let (len, at) = (transfer.next().len(), transfer.at());
+                    let len = transfer.next().len();
+                    let at = transfer.at();
                     let message = format!(
                         "failed to write {len} bytes at {at}: no bytes were written; is the disk full?"
                     );

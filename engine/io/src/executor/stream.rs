@@ -84,7 +84,8 @@ impl Stream for CoreStream {
         let read = loop {
             if self.is_drained.take() {
                 // Thousands of idle connections wait here, and only the busy ones get their buffers back.
-                let (pool, capacity) = (&self.core.receive_buffers, buf.capacity());
+                let pool = &self.core.receive_buffers;
+                let capacity = buf.capacity();
                 if buf.is_empty() {
                     pool.put(capacity, std::mem::take(&mut buf));
                 }

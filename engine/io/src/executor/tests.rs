@@ -32,7 +32,8 @@ fn run_between<F: Future<Output = ()> + 'static>(
     for is_ring in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         before(dir.path());
-        let (path, config) = (dir.path().to_owned(), config.clone());
+        let path = dir.path().to_owned();
+        let config = config.clone();
         let mains = vec![move |backend| main(backend, path)];
         let ran =
             if is_ring { RingMachine::new(config).run(mains) } else { PlainMachine::new(config).run(mains) };
@@ -159,7 +160,8 @@ fn signals_disturb_no_operation() {
         let file = backend.open(&dir.join("f"), Access::DURABLE).await.unwrap();
         let over = Arc::new(AtomicBool::new(false));
         // SAFETY: takes no pointers.
-        let (core, seen) = (unsafe { libc::pthread_self() }, Arc::clone(&over));
+        let core = unsafe { libc::pthread_self() };
+        let seen = Arc::clone(&over);
         let sender = std::thread::spawn(move || {
             while !seen.load(Ordering::Relaxed) {
                 // SAFETY: the core's thread joins this one, so it is still alive.

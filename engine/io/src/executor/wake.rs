@@ -116,7 +116,8 @@ mod tests {
         times: usize,
         sender: mpsc::Sender<Waker>,
     ) -> async_task::Task<usize> {
-        let (schedule, mut done) = (Arc::clone(wake_queue), 0);
+        let schedule = Arc::clone(wake_queue);
+        let mut done = 0;
         let waits = poll_fn(move |cx| {
             if done == times {
                 return Poll::Ready(done);

@@ -200,7 +200,8 @@ impl IoBackend for GlommioBackend {
     }
 
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<GlommioFile>> + 'static {
-        let (backend, path) = (self.clone(), path.to_owned());
+        let backend = self.clone();
+        let path = path.to_owned();
         async move {
             if let Some(directory) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
                 probe::probe(directory.to_owned(), backend.core()).await?;

@@ -163,7 +163,8 @@ impl FileState {
         self: Rc<Self>,
         call: impl FnOnce(RawFd) -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
-        let (backend, fd) = (self.backend.clone(), self.plain.fd());
+        let backend = self.backend.clone();
+        let fd = self.plain.fd();
         // The task holds the file, so the descriptor stays open until the call returns.
         backend
             .spawn_uncancellable(async move {
@@ -228,7 +229,8 @@ impl Drop for Abandoned {
         if self.done {
             return;
         }
-        let (file, buffer) = (Rc::clone(&self.file), Rc::clone(&self.buffer));
+        let file = Rc::clone(&self.file);
+        let buffer = Rc::clone(&self.buffer);
         // glommio holds a reference to the buffer until the kernel is done. This guard's own reference ends
         // with this drop.
         drop(self.file.backend.spawn_uncancellable(async move {

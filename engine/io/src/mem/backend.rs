@@ -133,7 +133,8 @@ impl MemBackend {
         path: &Path,
         effect: impl FnOnce(&mut Disk, &Path) -> io::Result<T> + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
-        let (backend, path) = (self.clone(), path.to_owned());
+        let backend = self.clone();
+        let path = path.to_owned();
         async move {
             backend.0.process.trace.bytes(EventKind::Name, path.as_os_str().as_encoded_bytes());
             let target = path.clone();
@@ -262,7 +263,8 @@ impl IoBackend for MemBackend {
     }
 
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<MemFile>> + 'static {
-        let (backend, owner) = (self.clone(), self.owner());
+        let backend = self.clone();
+        let owner = self.owner();
         let open = self.name_op("open", path, move |disk, path| disk.open(path, access, owner));
         async move { Ok(MemFile::new(backend, open.await?, access)) }
     }

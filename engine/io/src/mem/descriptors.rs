@@ -44,7 +44,8 @@ mod tests {
     fn without_a_free_descriptor_only_open_list_and_sync_dir_fail() {
         let world = MemWorld::new();
         let main = |backend: MemBackend| async move {
-            let (root, new) = (Path::new("/"), Path::new("/new"));
+            let root = Path::new("/");
+            let new = Path::new("/new");
             let held = backend.open(Path::new("/held"), Access::WRITE).await.unwrap();
             backend.world().set_descriptors_max(1);
             assert!(is_refused(backend.open(new, Access::WRITE).await));

@@ -479,7 +479,9 @@ impl Disk {
     /// A new disk with the same files, without the operations in flight.
     pub(super) fn copy(&self, rng: Rng, injector: Rc<FaultInjector>) -> Disk {
         let mut copy = Disk::new(rng, injector);
-        (copy.tree, copy.files, copy.seq) = (self.tree.clone(), self.files.clone(), self.seq);
+        copy.tree = self.tree.clone();
+        copy.files = self.files.clone();
+        copy.seq = self.seq;
         copy.files.values_mut().for_each(Content::abandon_flushes);
         copy
     }

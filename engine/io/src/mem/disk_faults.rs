@@ -164,7 +164,8 @@ impl Disk {
             return None;
         }
         self.injector.record(Fault::MisdirectedWrite, position, || {
-            let (path, other_path) = (path.display(), other_path.display());
+            let path = path.display();
+            let other_path = other_path.display();
             format!("{path} at {} + {len} went to {other_path} at {position}", write.position)
         });
         self.injector.record_corruption(Fault::MisdirectedWrite, path, write.position, len);

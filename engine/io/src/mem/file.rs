@@ -149,7 +149,8 @@ impl File for MemFile {
         let open = Rc::clone(&self.0);
         async move {
             check::writable(open.access)?;
-            let (inode, held) = (open.inode, Rc::clone(&open));
+            let inode = open.inode;
+            let held = Rc::clone(&open);
             let allocate = move |disk: &mut super::disk::Disk| (held, disk.allocate(inode, position, len));
             open.backend.disk_op(Target::File(inode), META_NANOS, 0, allocate).await.1
         }
@@ -159,7 +160,8 @@ impl File for MemFile {
         let open = Rc::clone(&self.0);
         async move {
             check::writable(open.access)?;
-            let (inode, held) = (open.inode, Rc::clone(&open));
+            let inode = open.inode;
+            let held = Rc::clone(&open);
             let truncate = move |disk: &mut super::disk::Disk| (held, disk.truncate(inode, len));
             open.backend.disk_op(Target::File(inode), META_NANOS, 0, truncate).await;
             Ok(())

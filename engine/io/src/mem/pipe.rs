@@ -247,7 +247,8 @@ pub(super) struct End {
 impl End {
     /// Both ends of a new connection, the client's first.
     pub(super) fn pair(client: SocketAddr, server: SocketAddr, exposure: Exposure) -> (End, End) {
-        let (up, down) = (Pipe::default(), Pipe::default());
+        let up = Pipe::default();
+        let down = Pipe::default();
         let near = End { tx: up.clone(), rx: down.clone(), peer: server, exposure };
         (near, End { tx: down, rx: up, peer: client, exposure })
     }
@@ -302,7 +303,9 @@ impl End {
             self.tx.state().writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        let (mut late, mut ends, mut breaks) = (0, false, false);
+        let mut late = 0;
+        let mut ends = false;
+        let mut breaks = false;
         match net.send_fault(self, bytes) {
             Some((_, SendFault::Reset)) => {
                 self.tx.reset();

@@ -283,7 +283,8 @@ impl Process {
         if let Some(clean_up) = self.clean_up.take() {
             clean_up();
         }
-        let (triggers, acts) = (self.triggers.take(), self.acts.take());
+        let triggers = self.triggers.take();
+        let acts = self.acts.take();
         drop((triggers, acts));
         self.waiters.take().into_iter().for_each(Waker::wake);
     }

@@ -84,7 +84,8 @@ impl MemStream {
 
     /// Adds a line about this connection to the event log, if that is enabled.
     fn log_event(&self, what: impl FnOnce() -> String) {
-        let (id, peer) = (self.end.exposure().id, self.end.peer());
+        let id = self.end.exposure().id;
+        let peer = self.end.peer();
         self.process().injector.log_event(|| format!("connection {id} with {peer}: {}", what()));
     }
 

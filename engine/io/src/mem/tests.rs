@@ -36,7 +36,8 @@ fn busy_trace(seed: u64) -> u64 {
         let file = backend.open(Path::new(&path), Access::DURABLE).await.unwrap();
         let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let (client, server) = join2(backend.connect(listener.local_addr()), listener.accept()).await;
-        let (client, server) = (client.unwrap(), server.unwrap());
+        let client = client.unwrap();
+        let server = server.unwrap();
         let echo = backend.spawn(async move {
             let mut buf = BytesMut::with_capacity(64);
             while let (Ok(Read::Bytes(_)), back) = server.read(buf).await {
@@ -68,7 +69,8 @@ fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
 #[test]
 fn what_was_acked_durable_survives_a_kill_at_any_poll_and_a_power_loss() {
     for polls in 1..200 {
-        let (world, acked) = (MemWorld::new(), Arc::new(AtomicU64::new(0)));
+        let world = MemWorld::new();
+        let acked = Arc::new(AtomicU64::new(0));
         let shared = Arc::clone(&acked);
         let main = move |backend: MemBackend| async move {
             let file = backend.open(Path::new("/log"), Access::DURABLE).await.unwrap();
@@ -178,7 +180,8 @@ fn a_synced_rename_is_not_undone_by_an_older_change_of_the_same_name() {
 #[test]
 fn the_seed_decides_which_task_runs_first() {
     let first = |seed| {
-        let (world, first) = (MemWorld::new(), Arc::new(AtomicU64::new(0)));
+        let world = MemWorld::new();
+        let first = Arc::new(AtomicU64::new(0));
         let main = |n| {
             let first = Arc::clone(&first);
             move |_: MemBackend| async move {
@@ -329,7 +332,8 @@ fn a_stopped_machine_drops_every_task_and_closes_its_sockets_and_locks() {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
-    let (world, dropped) = (MemWorld::new(), Arc::new(AtomicU64::new(0)));
+    let world = MemWorld::new();
+    let dropped = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&dropped);
     let main = move |backend: MemBackend| async move {
         let _lock = backend.lock(Path::new("/lock")).await.unwrap();

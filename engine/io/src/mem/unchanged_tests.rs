@@ -21,7 +21,8 @@ async fn workload(backend: MemBackend) {
     file.allocate(0, 4 * BLOCK).await.unwrap();
     let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     let (client, server) = join2(backend.connect(listener.local_addr()), listener.accept()).await;
-    let (client, server) = (client.unwrap(), server.unwrap());
+    let client = client.unwrap();
+    let server = server.unwrap();
     let echo = backend.spawn(async move {
         let mut buf = BytesMut::with_capacity(64);
         while let (Ok(Read::Bytes(_)), back) = server.read(buf).await {

@@ -134,7 +134,8 @@ impl Poller {
             return 0;
         };
         for event in &events[..got] {
-            let (key, happened) = (event.u64, event.events as libc::c_int);
+            let key = event.u64;
+            let happened = event.events as libc::c_int;
             if key != WOKEN {
                 self.dispatch(key as usize, happened);
             }

@@ -31,7 +31,8 @@ fn an_event_between_an_attempt_and_its_wait_is_not_lost() {
     let (near, mut far) = UnixStream::pair().unwrap();
     near.set_nonblocking(true).unwrap();
     let mut reader = near.try_clone().unwrap();
-    let (socket, interest) = (Rc::new(OwnedFd::from(near)), Interest::new(&poller));
+    let socket = Rc::new(OwnedFd::from(near));
+    let interest = Interest::new(&poller);
     poller.poll_events();
     // Once before the socket is registered, then while it is.
     for round in 0..3 {
@@ -54,7 +55,8 @@ fn an_event_between_an_attempt_and_its_wait_is_not_lost() {
 fn a_deregistered_socket_produces_no_events() {
     let (poller, _event) = poller();
     let (near, mut far) = UnixStream::pair().unwrap();
-    let (socket, interest) = (Rc::new(OwnedFd::from(near)), Interest::new(&poller));
+    let socket = Rc::new(OwnedFd::from(near));
+    let interest = Interest::new(&poller);
     assert!(!is_ready(&interest, &socket, Direction::In));
     // A second descriptor, as on another core, keeps the socket itself open.
     let elsewhere = socket.try_clone().unwrap();
@@ -72,7 +74,8 @@ fn a_sleep_is_never_shorter_than_requested() {
     let (poller, _event) = poller();
     poller.poll_events();
     for micros in [50, 300, 2_500] {
-        let (limit, start) = (Duration::from_micros(micros), Instant::now());
+        let limit = Duration::from_micros(micros);
+        let start = Instant::now();
         poller.wait(Some(limit));
         assert!(start.elapsed() >= limit, "{:?} instead of {limit:?}", start.elapsed());
     }

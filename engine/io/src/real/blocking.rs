@@ -83,7 +83,8 @@ pub(crate) fn write(fd: RawFd, bytes: &[u8], position: u64, flags: libc::c_int) 
 /// Calls `fallocate`. The caller keeps `fd` open.
 pub(crate) fn allocate(fd: RawFd, position: u64, len: u64) -> io::Result<()> {
     let too_large = |_| io::Error::new(io::ErrorKind::InvalidInput, "the file size is out of range");
-    let (position, len) = (position.try_into().map_err(too_large)?, len.try_into().map_err(too_large)?);
+    let position = position.try_into().map_err(too_large)?;
+    let len = len.try_into().map_err(too_large)?;
     // SAFETY: takes no pointers; an invalid descriptor is an error, not undefined behaviour.
     check(unsafe { libc::fallocate(fd, 0, position, len) })
 }

@@ -97,7 +97,8 @@ where
         Arc::new(StartBarrier { all: Barrier::new(mains.len()), failed: AtomicBool::new(false) });
     let mut cores = Vec::with_capacity(mains.len());
     for (core, main) in mains.into_iter().enumerate() {
-        let (run, start_barrier) = (run.clone(), Arc::clone(&start_barrier));
+        let run = run.clone();
+        let start_barrier = Arc::clone(&start_barrier);
         let run = move || {
             abort_on_panic();
             run(Core(core), &start_barrier, main)

@@ -57,7 +57,8 @@ pub(crate) fn allocate(fd: RawFd, position: u64, len: u64) -> io::Result<()> {
         allocated => return allocated,
     }
     warn_once(fd, MissingFeature::Fallocate);
-    let (size, end) = (blocking::size(fd)?, position.saturating_add(len));
+    let size = blocking::size(fd)?;
+    let end = position.saturating_add(len);
     if end <= size {
         return Ok(());
     }
@@ -97,7 +98,8 @@ pub(crate) fn warn_once(fd: RawFd, missing: MissingFeature) {
     if !is_new {
         return;
     }
-    let (filesystem, directory) = (mount.filesystem, mount.directory);
+    let filesystem = mount.filesystem;
+    let directory = mount.directory;
     match missing {
         MissingFeature::DirectIo => tracing::warn!(
             filesystem,

@@ -36,7 +36,8 @@ impl Ring {
         flags: i32,
         is_urgent: bool,
     ) -> Operation<Transfer> {
-        let (fd, position) = (Fd(transfer.file.as_raw_fd()), transfer.at());
+        let fd = Fd(transfer.file.as_raw_fd());
+        let position = transfer.at();
         let next = transfer.next();
         let entry = opcode::Write::new(fd, next.as_ptr(), next.len() as u32).offset(position).rw_flags(flags);
         // SAFETY: the transfer owns the file and the buffer. The buffer's memory does not move, and nothing
@@ -46,7 +47,8 @@ impl Ring {
 
     /// Reads into some or all of the remaining buffer.
     pub(crate) fn read(self: &Rc<Self>, mut transfer: Transfer, is_idle: bool) -> Operation<Transfer> {
-        let (fd, position) = (Fd(transfer.file.as_raw_fd()), transfer.at());
+        let fd = Fd(transfer.file.as_raw_fd());
+        let position = transfer.at();
         let next = transfer.next();
         let entry = opcode::Read::new(fd, next.as_mut_ptr(), next.len() as u32).offset(position);
         let entry = entry.ioprio(if is_idle { IDLE_CLASS } else { 0 });

@@ -120,7 +120,8 @@ fn one_yielded_task_resumes_per_iteration_after_the_ready_ones() {
     on_tiny(|core, ring| async move {
         let turns = Rc::new(Cell::new(0));
         for _ in 0..10 {
-            let (task, turns) = (Rc::clone(&core), Rc::clone(&turns));
+            let task = Rc::clone(&core);
+            let turns = Rc::clone(&turns);
             drop(core.spawn(async move {
                 loop {
                     task.yield_now().await;

@@ -61,7 +61,10 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
     /// Starts a live file whose writes begin at `data`.
     pub(crate) fn begin(&mut self, file: PathBuf, span: FileSpan, data: Lsn) {
         self.visitor.on_file(span);
-        (self.file, self.first, self.file_end, self.only_marks) = (file, span.first, data, true);
+        self.file = file;
+        self.first = span.first;
+        self.file_end = data;
+        self.only_marks = true;
         self.totals.end = self.totals.end.max(data);
     }
 
@@ -70,7 +73,8 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
         self.note_durable(start);
         self.close_region(start);
         let end = start.plus(write.len() as u64);
-        (self.file_end, self.totals.end) = (end, end);
+        self.file_end = end;
+        self.totals.end = end;
         self.frames_scratch.clear();
         for (header, payload) in found.frames.drain(..) {
             if header.kind() != FrameKind::Mark {

@@ -312,7 +312,8 @@ mod tests {
             0x54, 0x53, 0x52, 0x51, // last offset delta
             0x48, 0x47, 0x46, 0x45, 0x44, 0x43, 0x42, 0x41, // base offset
         ];
-        let (mut expected, payload_crc) = (golden, crc32c::crc32c_append(0x5eed, b"payload"));
+        let mut expected = golden;
+        let payload_crc = crc32c::crc32c_append(0x5eed, b"payload");
         expected[28..32].copy_from_slice(&payload_crc.to_le_bytes());
         let header_crc = crc32c::crc32c_append(0x5eed, &expected[4..]);
         expected[..4].copy_from_slice(&header_crc.to_le_bytes());

@@ -129,7 +129,8 @@ fn block(window: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Step 
         return Step::More(wanted);
     }
     for at in (0..BLOCK_BYTES.min(wanted)).step_by(FRAME_ALIGN) {
-        let (rest, lsn) = (&window[at..], place.lsn.plus(at as u64));
+        let rest = &window[at..];
+        let lsn = place.lsn.plus(at as u64);
         if !frame::may_begin(rest, lsn) {
             continue;
         }

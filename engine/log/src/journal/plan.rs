@@ -64,7 +64,8 @@ pub(crate) fn plan(heads: Vec<FileFront>, spec: &JournalSpec) -> Result<Plan> {
     let mut missing: Vec<usize> =
         (0..spec.files).filter(|slot| heads.iter().all(|head| head.slot != *slot)).collect();
     let mut by_seq = BTreeMap::new();
-    let (mut headerless, mut free) = (Vec::new(), Vec::new());
+    let mut headerless = Vec::new();
+    let mut free = Vec::new();
     for head in heads {
         match head.header {
             None => headerless.push(head),
@@ -154,7 +155,8 @@ fn plan_live_files(
             seal(before, &header, spec);
         }
         let span = FileSpan { seq, first: header.first, end: header.end_max() };
-        let (slot, sealed) = (head.slot, head.is_truncated);
+        let slot = head.slot;
+        let sealed = head.is_truncated;
         planned_files.push(PlannedFile { span, slot: Some(slot), name: slot, header: Some(header), sealed });
         seq += 1;
     }
@@ -171,7 +173,8 @@ fn seal(before: &mut PlannedFile, next: &FileHeader, spec: &JournalSpec) {
     if before.header.is_some_and(|header| header.nonce != next.previous_nonce) {
         // The nonce differs from the one that the next file recorded, so this is a stale copy that was
         // restored.
-        let (slot, name) = (before.slot, before.name);
+        let slot = before.slot;
+        let name = before.name;
         *before = PlannedFile { slot, name, ..lost(before.span.seq, before.span.first, spec) };
     }
     before.span.end = next.previous_end.max(before.span.first).min(next.first);

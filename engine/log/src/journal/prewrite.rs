@@ -61,7 +61,8 @@ pub async fn format_all<B: IoBackend>(
     for (dir, bytes) in missing {
         ensure_free_space(backend, dir, bytes).await?;
     }
-    let (files, mut done) = (RefCell::new(files.into_iter()), 0);
+    let files = RefCell::new(files.into_iter());
+    let mut done = 0;
     let progress = RefCell::new(|bytes| {
         done += bytes;
         progress(done, total);

@@ -95,7 +95,10 @@ impl Queue {
         free_bytes: u64,
         out: &mut Vec<Frame>,
     ) -> Option<Dequeued> {
-        let (mut frames, mut bytes, mut rows, mut appends) = (0, own, 0, 0);
+        let mut frames = 0;
+        let mut bytes = own;
+        let mut rows = 0;
+        let mut appends = 0;
         for append in &self.appends {
             let cost = spec::cost(bytes + append.bytes, rows + append.rows);
             if cost > free_bytes || (appends > 0 && cost > bytes_max) {

@@ -108,7 +108,8 @@ impl Ring {
             self.live.pop_back();
             self.free.extend(newest.slot);
             self.free.rotate_right(1);
-            (self.next_seq, self.previous) = (newest.span.seq, newest.previous);
+            self.next_seq = newest.span.seq;
+            self.previous = newest.previous;
         }
     }
 

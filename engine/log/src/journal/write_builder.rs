@@ -54,7 +54,8 @@ impl WriteBuilder {
 
 /// The positions in a write of these frames of the batches that the cache may share.
 pub(crate) fn shared_batches(frames: &[Frame]) -> Vec<(EntryKey, Range<usize>)> {
-    let (mut batches, mut at) = (Vec::new(), HEADER_BYTES);
+    let mut batches = Vec::new();
+    let mut at = HEADER_BYTES;
     for Frame { kind, raft_group, index, payload, .. } in frames {
         if *kind == FrameKind::Batch && payload.len() >= SHARED_BATCH_BYTES_MIN {
             batches.push(((*raft_group, *index), at..at + payload.len()));
@@ -93,7 +94,8 @@ mod tests {
             .collect();
         let mut builder = WriteBuilder::default();
         let bytes = builder.measure(&frames).next_multiple_of(BLOCK_BYTES);
-        let (mut clean, mut stale) = (vec![0; bytes], vec![0xa5; bytes]);
+        let mut clean = vec![0; bytes];
+        let mut stale = vec![0xa5; bytes];
         builder.fill(&mut clean, &frames, Lsn(8192), 3);
         builder.fill(&mut stale, &frames, Lsn(8192), 3);
         assert_eq!(clean, stale);

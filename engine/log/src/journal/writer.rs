@@ -584,7 +584,8 @@ impl<B: IoBackend> Journal<B> {
     /// Makes an idle journal write another mark.
     pub fn request_mark(&self) {
         let mut state = self.state.borrow_mut();
-        (state.unmarked, state.is_mark_due) = (true, true);
+        state.unmarked = true;
+        state.is_mark_due = true;
         state.wake();
     }
 

@@ -52,7 +52,8 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
         owner: &DirectoryEntry,
         lost_tails: &mut BTreeSet<RaftGroupId>,
     ) {
-        let (id, had) = (owner.raft_group, |kind: FrameKind| owner.kinds & kind.bit() != 0);
+        let id = owner.raft_group;
+        let had = |kind: FrameKind| owner.kinds & kind.bit() != 0;
         let Some(raft_group) = self.raft_groups.get(&id) else {
             recovery_paths::record(recovery_paths::STATE_LOST);
             // The topic and partition were in the lost checkpoint, so only the metadata can tell them.

@@ -90,7 +90,8 @@ impl<B: IoBackend> RaftGroupReplay<B> {
         if self.is_sole_voter {
             return true;
         }
-        let (mut point, end) = (self.log.state().start.clone(), self.log.high_watermark());
+        let mut point = self.log.state().start.clone();
+        let end = self.log.high_watermark();
         let first = offsets(entry).map_or(end, |(first, _)| first);
         if entry.index == point.index.next() && first >= end {
             return true;
@@ -158,7 +159,8 @@ impl<B: IoBackend> RaftGroupReplay<B> {
     pub(super) fn restored(&self) -> Restored {
         let RaftGroupState { hard_state, start: applied, .. } = self.log.state().clone();
         let hard_state = HardState { commit: hard_state.commit.max(applied.index), ..hard_state };
-        let (mut last, applied) = ((applied.index, applied.term), applied.index);
+        let mut last = (applied.index, applied.term);
+        let applied = applied.index;
         let (start, mut terms) = self.replayed_tail.start();
         for entry in &self.pending {
             if entry.term != last.1 {

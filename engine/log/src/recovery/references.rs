@@ -74,7 +74,8 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
             match segments.read_back(&self.backend, &decode(&frame)?, Offset(frame.base_offset)).await? {
                 Ok(batch) => {
                     recovery_paths::record(recovery_paths::READ_BACK);
-                    (frame.kind, frame.payload) = (FrameKind::Batch, batch);
+                    frame.kind = FrameKind::Batch;
+                    frame.payload = batch;
                 }
                 Err(corruption) => self.unread = Some(UnreadableBatch { index: frame.index, corruption }),
             }
@@ -90,7 +91,8 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
         if self.raft_groups[&frame.raft_group].is_sole_voter {
             self.skip_gap(frame)?;
             let log = &self.raft_groups[&frame.raft_group].log;
-            let (from, mut point) = (log.high_watermark(), log.state().start.clone());
+            let from = log.high_watermark();
+            let mut point = log.state().start.clone();
             let to = Offset(frame.base_offset).plus(u64::from(frame.last_offset_delta) + 1);
             log.note_gap(CorruptRange { from, to: to.max(from) });
             point.index.0 = frame.index;

@@ -27,7 +27,8 @@ impl ReplayedTail {
     /// nothing.
     pub(super) fn add(&mut self, entry: &Entry, is_sole_voter: bool) {
         if is_sole_voter {
-            (self.start.index, self.start.term) = (entry.index, entry.term);
+            self.start.index = entry.index;
+            self.start.term = entry.term;
             return;
         }
         let newest = self.terms.last().map_or(self.start.term, |newest| newest.1);

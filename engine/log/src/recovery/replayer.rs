@@ -77,7 +77,8 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         (bases, resets): (BTreeMap<RaftGroupId, BaseCheckpoint>, BTreeMap<RaftGroupId, Reset>),
         replay: &'a mut R,
     ) -> Result<Self> {
-        let (mut raft_groups, mut orphans) = (BTreeMap::new(), OrphanFrames::default());
+        let mut raft_groups = BTreeMap::new();
+        let mut orphans = OrphanFrames::default();
         for (id, base) in bases {
             let state = RaftGroupState::decode(base.state, id)?;
             orphans.found(id, state.replica);

@@ -420,7 +420,8 @@ fn replay_does_not_append_to_a_segment_deleted_since_the_checkpoint() {
         segments.trim(&backend, log.log_start()).await.expect("deletes");
         segments.evict(usize::MAX);
         let budget = ReadBudget::new(1 << 20, 1 << 17);
-        let (small, end) = (Offset(SMALL), Offset(SMALL + 1));
+        let small = Offset(SMALL);
+        let end = Offset(SMALL + 1);
         let read = segments.read(&backend, &budget, small, end, 1).await.expect("it is not corrupt");
         assert_eq!(read.concat(), entries(SMALL..SMALL + 1)[0].data);
         recovered.log.close();

@@ -56,7 +56,8 @@ impl ReadBackoff {
 
     /// Reserves the time for a read, and returns how long it must wait.
     pub(super) fn reserve(&self, device: &DeviceLoad, rate_min: u64, now: Mono, bytes: usize) -> Duration {
-        let (backoff, appends) = (Self::level(device, now), device.append_rate.load(Relaxed));
+        let backoff = Self::level(device, now);
+        let appends = device.append_rate.load(Relaxed);
         if [backoff, appends, rate_min].contains(&0) {
             return Duration::ZERO;
         }
@@ -78,10 +79,8 @@ mod tests {
 
     /// The MiB that a shard may read in a second, some milliseconds after another shard has made these writes.
     fn rate_after(writes_us: &[(usize, u64)], write_bytes: u64, append_rate: u64, later_ms: u64) -> usize {
-        let (device, [writer, reader]) = (
-            DeviceLoad { append_rate: append_rate.into(), ..DeviceLoad::default() },
-            <[ReadBackoff; 2]>::default(),
-        );
+        let device = DeviceLoad { append_rate: append_rate.into(), ..DeviceLoad::default() };
+        let [writer, reader] = <[ReadBackoff; 2]>::default();
         for &(count, us) in writes_us {
             (0..count)
                 .for_each(|_| writer.on_write(&device, write_bytes, Duration::from_micros(us), Mono(0)));

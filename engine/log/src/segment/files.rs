@@ -60,7 +60,8 @@ impl SegmentId {
 
 /// The path of a segment's file.
 pub(crate) fn path(dir: &Path, segment: SegmentId, kind: FileKind) -> PathBuf {
-    let (base_offset, extension) = (segment.base_offset, kind.extension());
+    let base_offset = segment.base_offset;
+    let extension = kind.extension();
     dir.join(match segment.generation {
         0 => format!("{base_offset:020}.{extension}"),
         generation => format!("{base_offset:020}.{generation}.{extension}"),

@@ -61,7 +61,8 @@ impl<B: IoBackend> Segments<B> {
         bytes_max: usize,
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
     ) -> Result<()> {
-        let (mut from, mut index_rebuilt) = (from, false);
+        let mut from = from;
+        let mut index_rebuilt = false;
         loop {
             self.check_range(from)?;
             let mut runs = Vec::new();
@@ -139,7 +140,8 @@ impl<B: IoBackend> Segments<B> {
         bytes_max: usize,
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
     ) -> Checked<()> {
-        let (remainders, key) = (&self.spec.open_files.remainders, (self.owner, view.id(), range.start.0));
+        let remainders = &self.spec.open_files.remainders;
+        let key = (self.owner, view.id(), range.start.0);
         let remainder = remainders.borrow_mut().forget(key..=key).pop();
         let position = match &remainder {
             Some(remainder) => remainder.position,
@@ -150,7 +152,8 @@ impl<B: IoBackend> Segments<B> {
             reader.resume(remainder, bytes_max);
         }
         let mut splitter = BatchSplitter::new(position);
-        let (taken, mut next) = (Cell::new(0), (range.start, position));
+        let taken = Cell::new(0);
+        let mut next = (range.start, position);
         let mut classify = |batch: &BatchView<'_>, position: u64| {
             let bytes = batch.total_bytes();
             if batch.last_offset() < range.start {

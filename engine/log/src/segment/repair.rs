@@ -113,7 +113,8 @@ impl<B: IoBackend> Segments<B> {
         kept_from: u64,
         repaired: &mut RepairReport,
     ) -> Result<()> {
-        let (base_offset, is_active) = (view.base_offset(), !view.is_sealed());
+        let base_offset = view.base_offset();
+        let is_active = !view.is_sealed();
         let index_path = self.path_of(view.id(), FileKind::Index);
         let (mut findings, _) = self.scan_segment(backend, budget, view).await;
         let is_too_much = findings.lost.iter().any(|&(_, to)| to > kept_from);

@@ -61,9 +61,12 @@ pub struct BatchRef {
 impl BatchRef {
     /// Creates it from a Raft entry that holds a batch.
     pub(crate) fn of(entry: &Entry) -> BatchRef {
-        let (index, term, bytes) = (entry.index.0, entry.term.0, entry.data.clone());
+        let index = entry.index.0;
+        let term = entry.term.0;
+        let bytes = entry.data.clone();
         let batch = BatchView::parse(&bytes).expect("a batch was validated when it was proposed");
-        let (base_offset, last_offset) = (batch.base_offset().0, batch.last_offset().0);
+        let base_offset = batch.base_offset().0;
+        let last_offset = batch.last_offset().0;
         BatchRef {
             index,
             term,
@@ -331,7 +334,8 @@ impl<B: IoBackend> Segments<B> {
         let sealed = inner.sealed.iter().map(|segment| (segment.base_offset, segment.end_offset));
         let active = inner.active.iter().map(|active| (active.base_offset, active.end_offset()));
         let pending = inner.cache.pending().map(|batch| (batch.base_offset, batch.last_offset + 1));
-        let (mut gaps, mut next) = (Vec::new(), start.0);
+        let mut gaps = Vec::new();
+        let mut next = start.0;
         for (base, end) in sealed.chain(active).chain(pending) {
             gaps.extend((base.saturating_sub(next) >= offsets_min).then_some((Offset(next), Offset(base))));
             next = next.max(end);

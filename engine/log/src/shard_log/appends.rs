@@ -97,7 +97,8 @@ impl<B: IoBackend> ShardLog<B> {
             });
         }
         let ready = AppendPurpose::Ready { raft_group, number, indexes: indexes(write), is_replicated };
-        let (frames, is_lazy) = (frames::of_write(raft_group, write), !write.must_sync);
+        let frames = frames::of_write(raft_group, write);
+        let is_lazy = !write.must_sync;
         match self.plan_bypass(log, write) {
             Some(run) => self.begin_bypass(run, Append::new(frames.collect(), ready)),
             None if self.bypass.holds(raft_group) => {
@@ -166,7 +167,8 @@ impl<B: IoBackend> ShardLog<B> {
     /// Runs the journal writer until [`ShardLog::close`]. An error means that a write failed: the log is
     /// poisoned, nothing more is acknowledged, and the process must exit.
     pub async fn run_writer(&self, events: Rc<dyn LogEvents>) -> Result<()> {
-        let (mut readys, mut record_bytes) = (Vec::new(), 0);
+        let mut readys = Vec::new();
+        let mut record_bytes = 0;
         let on_durable = |durable: Durable| {
             self.on_durable(&durable, &*events, &mut readys);
             events.durable(&readys);

@@ -61,7 +61,8 @@ impl<B: IoBackend> ShardLog<B> {
             batches.into_iter().for_each(|batch| backfill.staged.push(batch));
             backfill.next = end.clamp(from, to);
         }
-        let (log, staged) = (&backfill.log, &backfill.staged);
+        let log = &backfill.log;
+        let staged = &backfill.staged;
         let roll = RollLimits { segment_bytes: u64::MAX, ..events.roll_limits(log.raft_group()) };
         staged.flush(&self.backend, true, roll).await?;
         staged.evict(usize::MAX);
@@ -131,7 +132,8 @@ impl<B: IoBackend> ShardLog<B> {
 /// within a range.
 pub(super) fn validate_batches(runs: &[Bytes], (from, to): (Offset, Offset)) -> Result<Vec<BatchRef>> {
     let invalid = |what: &str| Error::new(Code::Corrupt, format!("records from another replica {what}"));
-    let (mut batches, mut next) = (Vec::new(), from);
+    let mut batches = Vec::new();
+    let mut next = from;
     for run in runs {
         let mut of_run = Batches::new(run);
         let mut at = 0;

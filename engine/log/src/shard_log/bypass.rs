@@ -138,7 +138,8 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Plans a bypass write for the batches of a `Ready`, if they qualify.
     pub(super) fn plan_bypass(&self, log: &RaftGroupLog<B>, write: &Write) -> Option<BypassWrite<B>> {
-        let (segments, first) = (log.segments()?, write.entries.first()?.index.0);
+        let segments = log.segments()?;
+        let first = write.entries.first()?.index.0;
         segments.replace_from(first);
         let bytes_min = self.spec.limits.journal_bypass_bytes_min;
         let batches = write.entries.iter().filter(|entry| entry.kind == EntryKind::Batch);
@@ -181,7 +182,8 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Starts a bypass write, and holds its append until the write completes.
     pub(super) fn begin_bypass(&self, mut run: BypassWrite<B>, append: Append) {
-        let (raft_group, bypass) = (append.purpose.raft_group(), &self.bypass);
+        let raft_group = append.purpose.raft_group();
+        let bypass = &self.bypass;
         let log = self.raft_group(raft_group).expect("a Raft group that is written to exists");
         let this = self.this.upgrade().expect("the log is alive while it is borrowed");
         let number = bypass.hold(append, true);
@@ -200,8 +202,10 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     async fn write_bypass(&self, log: &RaftGroupLog<B>, number: u64, run: BypassWrite<B>) {
-        let (segments, bypass) = (log.segments().expect("only partitions bypass the journal"), &self.bypass);
-        let (locations, bytes) = (run.locations.clone(), run.bytes() as u64);
+        let segments = log.segments().expect("only partitions bypass the journal");
+        let bypass = &self.bypass;
+        let locations = run.locations.clone();
+        let bytes = run.bytes() as u64;
         let permit = bypass.device.acquire(run.bytes()).await;
         // The copy takes time, so tasks that were just woken to send acks run first.
         self.backend.yield_now().await;

@@ -136,7 +136,9 @@ impl<B: IoBackend> ShardLog<B> {
     ) -> Result<()> {
         let mut running = VecDeque::new();
         for log in logs.iter().filter(|log| log.needs(file_seq)) {
-            let (this, log, events) = (self.clone(), log.clone(), events.clone());
+            let this = self.clone();
+            let log = log.clone();
+            let events = events.clone();
             running.push_back(Box::pin(
                 self.backend.spawn(async move { this.checkpoint(&log, &*events).await }),
             ));
@@ -205,7 +207,8 @@ impl<B: IoBackend> ShardLog<B> {
             if self.closing.get() || log.is_removed() {
                 return Ok(false);
             }
-            let (queued, incarnation) = (log.checkpoints_queued.get(), log.incarnation());
+            let queued = log.checkpoints_queued.get();
+            let incarnation = log.incarnation();
             self.checkpoint(log, events).await?;
             if log.checkpoints_queued.get() != queued {
                 self.expedite();

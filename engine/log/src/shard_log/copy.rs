@@ -37,7 +37,8 @@ impl<B: IoBackend> ShardLog<B> {
         (runs, end): (&[Bytes], Offset),
         events: &dyn LogEvents,
     ) -> Result<()> {
-        let (from, segments) = (log.high_watermark(), log.segments().expect("only partitions have records"));
+        let from = log.high_watermark();
+        let segments = log.segments().expect("only partitions have records");
         let batches = validate_batches(runs, (from, end))?;
         if end <= from
             || end > snapshot.next_offset

@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn two_followers_beside_a_leader_keep_a_quarter() {
-        let (mut order, logs) = (EvictionOrder::new(), [0, 1, 2].map(Rc::new));
+        let mut order = EvictionOrder::new();
+        let logs = [0, 1, 2].map(Rc::new);
         for log in logs.iter().cycle().take(900) {
             order.push(log, CHUNK_BYTES, **log == 0);
             if order.len() > 100 {

@@ -20,8 +20,11 @@ impl<B: IoBackend> ShardLog<B> {
     /// shutdown interrupts it, the previous checkpoint stays in effect.
     pub(super) async fn checkpoint_in_parts(&self, log: &RaftGroupLog<B>, machine: Pieces) {
         log.forget_machine();
-        let (state, incarnation) = (log.state().clone(), log.incarnation());
-        let (raft_group, point, sequence) = (log.raft_group(), state.start.clone(), self.next_checkpoint());
+        let state = log.state().clone();
+        let incarnation = log.incarnation();
+        let raft_group = log.raft_group();
+        let point = state.start.clone();
+        let sequence = self.next_checkpoint();
         // The machine snapshot is the last field: replace its length, and append its bytes.
         let mut ready = BytesMut::from(&state.encode()[..]);
         ready.truncate(ready.len() - size_of::<u32>());

@@ -37,7 +37,8 @@ impl<B: IoBackend> ShardLog<B> {
         };
         // The applied point, the segment state and the machine snapshot must be captured without an await in
         // between.
-        let (mut state, incarnation) = (log.state().clone(), log.incarnation());
+        let mut state = log.state().clone();
+        let incarnation = log.incarnation();
         state.machine = machine;
         if let Some(segments) = log.segments() {
             state.segments = segments.state().encode();

@@ -36,7 +36,8 @@ impl<B: IoBackend> ShardLog<B> {
     /// be repeated.
     pub async fn delete_topic(&self, topic: TopicId) -> Result<()> {
         self.evict_removed();
-        let (topic, trash) = (self.spec.topic_dir(topic), self.spec.trash_dir());
+        let topic = self.spec.topic_dir(topic);
+        let trash = self.spec.trash_dir();
         self.space.note(segment::delete_all(&self.backend, &self.open_files, &topic, &trash).await)
     }
 
@@ -47,7 +48,8 @@ impl<B: IoBackend> ShardLog<B> {
         while self.removal.get().is_some() {
             self.capacity_freed.notified().await;
         }
-        let (partition, trash) = (self.spec.partition_dir(topic, partition), self.spec.trash_dir());
+        let partition = self.spec.partition_dir(topic, partition);
+        let trash = self.spec.trash_dir();
         let moved = segment::move_to_trash(&self.backend, &self.open_files, &partition, &trash).await;
         self.space.note(moved).map(|trashed| trashed.is_some())
     }

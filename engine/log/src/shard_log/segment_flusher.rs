@@ -31,7 +31,8 @@ impl<B: IoBackend> ShardLog<B> {
         let mut burst = (0, None);
         while !self.closing.get() {
             if !self.flush_queue.borrow().is_empty() && self.is_bulk() {
-                let (appended, now) = (self.stats.get().record_bytes, self.backend.now());
+                let appended = self.stats.get().record_bytes;
+                let now = self.backend.now();
                 burst = (
                     if burst.1.is_none_or(|seen| now.since(seen) > BURST_GAP) { appended } else { burst.0 },
                     Some(now),

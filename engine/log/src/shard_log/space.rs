@@ -221,7 +221,8 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Adopts the reserve file of an earlier run, or creates one if there is space for it.
     async fn ensure_reserve(&self, free: u64) -> Result<()> {
-        let (path, bytes) = (self.reserve_path(), self.spec.reserve_bytes);
+        let path = self.reserve_path();
+        let bytes = self.spec.reserve_bytes;
         if bytes == 0 {
             self.release_reserve().await?;
             self.space.reserve.set(true);
@@ -249,7 +250,8 @@ impl<B: IoBackend> ShardLog<B> {
 
     async fn make_reserve(&self, path: &Path, bytes: u64) -> Result<()> {
         let failed = |action, error| write_failed(path, action, &error);
-        let (backend, files) = (&self.backend, &self.open_files);
+        let backend = &self.backend;
+        let files = &self.open_files;
         let opened = files.with_descriptor(backend, || backend.open(path, Access::WRITE)).await;
         let file = opened.map_err(|error| failed("create", error))?;
         // An earlier run may have used a different size.

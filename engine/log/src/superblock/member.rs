@@ -48,7 +48,8 @@ impl Member {
     pub(super) fn decode(block: &[u8]) -> Option<Option<Member>> {
         let (head, rows) = block[LAYOUT_BYTES..].split_at(HEAD_BYTES);
         let number = |at: &[u8]| u32::from_le_bytes([at[0], at[1], at[2], at[3]]);
-        let (node, count) = (NodeId(number(head)), number(&head[4..]) as usize);
+        let node = NodeId(number(head));
+        let count = number(&head[4..]) as usize;
         if count > FIRST_MEMBERS_MAX {
             return None;
         }
@@ -68,7 +69,8 @@ impl Superblock {
         let joined = Superblock::update(backend, dir, |block| {
             block.check_identity(dir, cluster, member)?;
             block.features |= Feature::Cluster.bit();
-            (block.cluster_id, block.member) = (cluster, Some(member.clone()));
+            block.cluster_id = cluster;
+            block.member = Some(member.clone());
             Ok(())
         });
         if joined.await? {
@@ -90,7 +92,8 @@ impl Superblock {
                 ));
             }
             if known.node != member.node {
-                let (is, requested) = (known.node, member.node);
+                let is = known.node;
+                let requested = member.node;
                 return mismatch(format!(
                     "is node {is} of its cluster, not node {requested}; start it with its own node id"
                 ));

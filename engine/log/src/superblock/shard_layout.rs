@@ -76,7 +76,8 @@ impl Superblock {
     /// An I/O error.
     pub async fn store_shards<B: IoBackend>(&self, backend: &B, dir: &Path) -> Result<()> {
         let stored = Superblock::update(backend, dir, |block| {
-            (block.shards, block.layout) = (self.shards, self.layout.clone());
+            block.shards = self.shards;
+            block.layout = self.layout.clone();
             block.features |= self.features;
             Ok(())
         });

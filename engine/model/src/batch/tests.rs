@@ -117,7 +117,8 @@ fn a_missing_max_timestamp_defaults_to_the_base_timestamp() {
         "the leader's timestamp wins"
     );
     let timeless = changed(|header| {
-        (header.max_timestamp, header.base_timestamp) = (I64::new(-1), I64::new(-1));
+        header.max_timestamp = I64::new(-1);
+        header.base_timestamp = I64::new(-1);
     });
     assert_eq!(BatchView::parse(&timeless).unwrap().max_timestamp(), UnixMillis(-1));
 }

@@ -125,7 +125,8 @@ fn check_producer(batch: &BatchView<'_>) -> Result<()> {
 
 /// Accepts ordinary records without decoding them. `None` leaves the decision, and the error, to [`check_records`].
 fn scan_records(batch: &BatchView<'_>) -> Option<Times> {
-    let (mut rest, base) = (batch.payload(), batch.base_timestamp());
+    let mut rest = batch.payload();
+    let base = batch.base_timestamp();
     let mut times = Times { oldest: UnixMillis(i64::MAX), newest: base };
     for place in 0..batch.record_count() {
         let record = &mut field(&mut rest, false)?.get(1..)?;
@@ -196,7 +197,10 @@ mod tests {
         // A record with a key, a value and a header, and one with nulls.
         let records = [24, 0, 6, 0, 2, b'k', 2, b'v', 2, 2, b'h', 2, b'x', 12, 0, 5, 2, 1, 1, 0];
         let mut valid = [&[0; BATCH_HEADER_BYTES][..], &records].concat();
-        (valid[11], valid[16], valid[26], valid[60]) = (valid.len() as u8 - 12, 2, 1, 2);
+        valid[11] = valid.len() as u8 - 12;
+        valid[16] = 2;
+        valid[26] = 1;
+        valid[60] = 2;
         let places = || BATCH_HEADER_BYTES..valid.len();
         let mut accepted = 0;
         for (first, second) in places().flat_map(|first| places().map(move |second| (first, second))) {

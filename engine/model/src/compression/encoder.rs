@@ -36,7 +36,10 @@ pub struct Encoder {
 impl Encoder {
     /// Starts a payload, and discards an unfinished one.
     pub fn begin(&mut self, codec: Compression) {
-        (self.codec, self.is_started, self.gzip, self.lz4) = (codec, false, None, None);
+        self.codec = codec;
+        self.is_started = false;
+        self.gzip = None;
+        self.lz4 = None;
         self.block.clear();
     }
 

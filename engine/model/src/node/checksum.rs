@@ -15,7 +15,8 @@ const ONE: u32 = 1 << 31;
 
 /// Each value of a CRC's lowest byte, times x^8.
 static TIMES_X8: [u32; 256] = {
-    let (mut table, mut step) = ([0; 256], 0);
+    let mut table = [0; 256];
+    let mut step = 0;
     while step < 8 * 256 {
         let value = if step % 8 == 0 { step as u32 / 8 } else { table[step / 8] };
         table[step / 8] = (value >> 1) ^ ((value & 1) * POLYNOMIAL);
@@ -33,7 +34,9 @@ type Powers = [[u32; 256]; 4];
 
 const fn powers_of(x: u32) -> Powers {
     let x4 = multiply(multiply(x, x), multiply(x, x));
-    let (mut table, mut base, mut digit) = ([[ONE; 256]; 4], multiply(x4, x4), 0);
+    let mut table = [[ONE; 256]; 4];
+    let mut base = multiply(x4, x4);
+    let mut digit = 0;
     while digit < 4 {
         let mut n = 1;
         while n < 256 {
@@ -56,7 +59,8 @@ const fn multiply(a: u32, b: u32) -> u32 {
     const fn times_x8(value: u32) -> u32 {
         (value >> 8) ^ TIMES_X8[value as u8 as usize]
     }
-    let ([a0, a1, a2, a3], [b0, b1, b2, b3]) = (parts(a as u64), parts(b as u64));
+    let [a0, a1, a2, a3] = parts(a as u64);
+    let [b0, b1, b2, b3] = parts(b as u64);
     let product = (((a0 * b0) ^ (a1 * b3) ^ (a2 * b2) ^ (a3 * b1)) & BITS)
         | (((a0 * b1) ^ (a1 * b0) ^ (a2 * b3) ^ (a3 * b2)) & (BITS << 1))
         | (((a0 * b2) ^ (a1 * b1) ^ (a2 * b0) ^ (a3 * b3)) & (BITS << 2))

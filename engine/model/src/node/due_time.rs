@@ -87,7 +87,8 @@ impl DueTimeCheck {
         if let (Part::Value { record }, true) = (self.part, is_last) {
             let text = std::mem::take(&mut self.text);
             self.add(record, &text)?;
-            (self.part, self.text) = (Part::Other, text);
+            self.part = Part::Other;
+            self.text = text;
         }
         Ok(())
     }

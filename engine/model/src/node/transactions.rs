@@ -108,7 +108,8 @@ impl AbortedTransaction {
         let record = Records::new(&batch, batch.payload()).next()?.ok()?;
         let value = record.value.filter(|_| record.key == Some(&ABORT_KEY))?;
         let first_offset = Offset(u64::from_be_bytes(*value.get(KAFKA_VALUE_BYTES..)?.first_chunk()?));
-        let (producer, marker_offset) = (batch.producer_id()?, batch.base_offset());
+        let producer = batch.producer_id()?;
+        let marker_offset = batch.base_offset();
         (first_offset < marker_offset).then_some(AbortedTransaction { producer, first_offset, marker_offset })
     }
 }
@@ -132,7 +133,8 @@ pub fn marker(
 /// Encodes a control batch over the offsets of an aborted batch. It moves every client's position past them.
 pub fn placeholder(aborted: &BatchView<'_>) -> BytesMut {
     let producer = ProducerEpoch::of_transactional(aborted.bytes()).unwrap_or_default();
-    let (time, delta) = (aborted.max_timestamp(), aborted.last_offset_delta());
+    let time = aborted.max_timestamp();
+    let delta = aborted.last_offset_delta();
     let mut bytes = batch::control_batch(producer, time, delta, &ABORT_KEY, &[0; KAFKA_VALUE_BYTES]);
     batch::assign(&mut bytes, aborted.base_offset(), aborted.leader_epoch().max(0) as u32);
     bytes

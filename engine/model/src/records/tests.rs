@@ -85,7 +85,8 @@ fn too_few_and_too_many_records_are_errors() {
         Compression::None,
     );
     let two = build(&[(0, None, None, vec![]), (0, None, None, vec![])], Compression::None);
-    let (three, two) = (BatchView::parse(&three).unwrap(), BatchView::parse(&two).unwrap());
+    let three = BatchView::parse(&three).unwrap();
+    let two = BatchView::parse(&two).unwrap();
     assert!(Records::new(&three, two.payload()).last().unwrap().is_err());
     assert!(Records::new(&two, three.payload()).last().unwrap().is_err());
     assert!(Records::new(&two, two.payload()).all(|record| record.is_ok()));
@@ -174,7 +175,8 @@ mod compressed {
     /// The offsets and timestamps that a [`TimeWalk`] finds, and the number of pieces that it decompressed.
     fn walked(batch: &[u8], bytes_max: usize) -> Result<(Vec<(u64, i64)>, usize)> {
         let mut walk = TimeWalk::new(BatchView::parse(batch)?, bytes_max)?;
-        let (mut times, mut pieces) = (Vec::new(), 0);
+        let mut times = Vec::new();
+        let mut pieces = 0;
         loop {
             match walk.step()? {
                 Timed::Record(offset, time) => times.push((offset.0, time.0)),

@@ -52,7 +52,8 @@ impl ScramCredential {
     /// # Errors
     /// [`Code::InvalidCredential`].
     pub fn validate(&self) -> Result<()> {
-        let (iterations, key_bytes) = (ScramCredential::ITERATIONS, self.mechanism.key_bytes());
+        let iterations = ScramCredential::ITERATIONS;
+        let key_bytes = self.mechanism.key_bytes();
         let message = if !iterations.contains(&self.iterations) {
             format!("a SCRAM credential must have {} to {} iterations", iterations.start(), iterations.end())
         } else if !(1..=ScramCredential::SALT_BYTES_MAX).contains(&self.salt.len()) {

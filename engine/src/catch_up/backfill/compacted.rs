@@ -156,7 +156,8 @@ impl<B: IoBackend> CatchUp<B> {
         staging: &mut Staging<B>,
         progress: &mut Progress,
     ) -> Result<bool> {
-        let (began, from) = (self.shard.backend.now(), staging.next);
+        let began = self.shard.backend.now();
+        let from = staging.next;
         let Some(chunk) = self.fetch_with_retries(partition, job, from, progress).await? else {
             return Ok(true);
         };
@@ -177,7 +178,8 @@ impl<B: IoBackend> CatchUp<B> {
                     self.shard.log.append_replacement(&mut staging.replacement, &chunk.records.runs).await;
                 // After a failed write, not even the earlier chunks can be kept.
                 appended.inspect_err(|_| staging.next = job.from)?;
-                (staging.next, staging.offsets) = (chunk.records.end, offsets);
+                staging.next = chunk.records.end;
+                staging.offsets = offsets;
             }
             Admission::StaleReceiver(required) if required > progress.cleaned_min => {
                 progress.cleaned_min = required

@@ -35,7 +35,8 @@ impl<B: IoBackend> Cleaner<B> {
 
     async fn check_all(self: &Rc<Self>) {
         let replicas: Vec<_> = self.replicas.borrow().values().cloned().collect();
-        let (mut gauges, mut grown) = (CompactionMetrics::default(), 0);
+        let mut gauges = CompactionMetrics::default();
+        let mut grown = 0;
         for slice in replicas.chunks(SLICE) {
             for replica in slice {
                 self.look_up_first_dirty(replica).await;
@@ -46,7 +47,8 @@ impl<B: IoBackend> Cleaner<B> {
                 }
                 let layout = replica.layout();
                 self.check_replica(replica, &layout);
-                let (settings, appended) = (replica.partition.settings(), replica.partition.load.total());
+                let settings = replica.partition.settings();
+                let appended = replica.partition.load.total();
                 let before = replica.state.borrow_mut().appended.replace(appended);
                 if settings.is_compacted() {
                     self.add_to_gauges(replica, &layout, &mut gauges);
@@ -66,7 +68,8 @@ impl<B: IoBackend> Cleaner<B> {
     }
 
     fn forget_compacted(&self, replica: &Rc<CompactedReplica<B>>) {
-        let (mut replicas, raft_group) = (self.replicas.borrow_mut(), replica.partition.raft_group());
+        let mut replicas = self.replicas.borrow_mut();
+        let raft_group = replica.partition.raft_group();
         if replicas.get(&raft_group).is_some_and(|known| Rc::ptr_eq(known, replica)) {
             replicas.remove(&raft_group);
         }
@@ -88,7 +91,8 @@ impl<B: IoBackend> Cleaner<B> {
 
     /// Reads the timestamp from which `max.compaction.lag.ms` counts, once per order.
     async fn look_up_first_dirty(&self, replica: &CompactedReplica<B>) {
-        let (partition, segments) = (&replica.partition, replica.segments());
+        let partition = &replica.partition;
+        let segments = replica.segments();
         let from = partition.compaction_order().unwrap_or_default().up_to.max(partition.log_start());
         if from >= segments.end_offset()
             || replica.state.borrow().first_dirty.is_some_and(|(offset, _)| offset == from)
@@ -105,7 +109,8 @@ impl<B: IoBackend> Cleaner<B> {
 
     /// Queues the replica's next round or proposes the next order, if one is due. The caller must flush.
     pub(super) fn check_replica(self: &Rc<Self>, replica: &Rc<CompactedReplica<B>>, layout: &Layout) {
-        let (partition, now) = (&*replica.partition, self.shard.backend.now());
+        let partition = &*replica.partition;
+        let now = self.shard.backend.now();
         let state = &mut *replica.state.borrow_mut();
         if state.bad_batch.take_if(|bad| bad.offset < layout.start).is_some() {
             state.progress.retry();
@@ -114,7 +119,8 @@ impl<B: IoBackend> Cleaner<B> {
         self.update_staleness(partition, state, layout, is_pending);
         let is_reclaiming = Reclamation::due(self, replica, state, layout).is_some();
         if !is_pending && !is_reclaiming && !replica.segments().has_files_to_delete() {
-            (state.pending_since, state.failure) = (None, None);
+            state.pending_since = None;
+            state.failure = None;
         } else if state.pending_since.is_none() {
             state.pending_since = Some(now);
             state.not_before = if is_reclaiming { now } else { now.plus(self.follower_delay(partition)) };
@@ -141,7 +147,8 @@ impl<B: IoBackend> Cleaner<B> {
         };
         let retention_ms =
             partition.settings().compaction().and_then(|settings| settings.delete_retention_ms);
-        let (retention_ms, dirty) = (retention_ms.unwrap_or(0), layout.first_dirty());
+        let retention_ms = retention_ms.unwrap_or(0);
+        let dirty = layout.first_dirty();
         let stale_from = (is_pending && dirty < finished && partition.is_serving()).then_some(dirty);
         state.progress.observe_serving(
             stale_from,
@@ -178,7 +185,8 @@ impl<B: IoBackend> Cleaner<B> {
         if !partition.is_serving() {
             state.requested = Offset(0);
         }
-        let (orders, none) = (partition.orders.borrow(), CompactionOrders::default());
+        let orders = partition.orders.borrow();
+        let none = CompactionOrders::default();
         let Some(input) = self.plan_input(partition, state, layout, orders.as_deref().unwrap_or(&none))
         else {
             state.requested = Offset(0);
@@ -217,7 +225,8 @@ impl<B: IoBackend> Cleaner<B> {
         layout: &'a Layout,
         orders: &'a CompactionOrders,
     ) -> Option<PlanInput<'a>> {
-        let (settings, up_to) = (partition.settings(), orders.latest().up_to);
+        let settings = partition.settings();
+        let up_to = orders.latest().up_to;
         let from = up_to.max(layout.start);
         Some(PlanInput {
             settings: settings.compaction()?,
@@ -242,9 +251,11 @@ impl<B: IoBackend> Cleaner<B> {
     /// Handles an operator's request for a pass, and returns the offset that it will reach; `None` if the
     /// topic's policy does not include `compact`.
     pub(super) fn request_pass(self: &Rc<Self>, replica: &Rc<CompactedReplica<B>>) -> Option<Offset> {
-        let (partition, layout) = (&replica.partition, replica.layout());
+        let partition = &replica.partition;
+        let layout = replica.layout();
         let (target, is_new) = {
-            let (orders, none) = (partition.orders.borrow(), CompactionOrders::default());
+            let orders = partition.orders.borrow();
+            let none = CompactionOrders::default();
             let state = &mut *replica.state.borrow_mut();
             let input = self.plan_input(partition, state, &layout, orders.as_deref().unwrap_or(&none))?;
             state.planner.observe(&input);

@@ -31,7 +31,9 @@ impl<B: IoBackend> BatchReader<B> {
         partition: &Rc<Partition<B>>,
         range: Range<Offset>,
     ) -> Self {
-        let (backend, budget, partition) = (backend.clone(), budget.clone(), partition.clone());
+        let backend = backend.clone();
+        let budget = budget.clone();
+        let partition = partition.clone();
         let mut reader = BatchReader { backend, budget, partition, end: range.end, pending: None };
         reader.read_from(range.start);
         reader
@@ -47,8 +49,10 @@ impl<B: IoBackend> BatchReader<B> {
     }
 
     fn read_from(&mut self, from: Offset) {
-        let (backend, budget, partition, end) =
-            (self.backend.clone(), self.budget.clone(), self.partition.clone(), self.end);
+        let backend = self.backend.clone();
+        let budget = self.budget.clone();
+        let partition = self.partition.clone();
+        let end = self.end;
         let read = async move {
             let segments = partition.log.segments().expect("a partition has segments");
             loop {

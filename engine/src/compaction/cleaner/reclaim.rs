@@ -58,7 +58,8 @@ impl<'a, B: IoBackend> Reclamation<'a, B> {
         state: &mut ReplicaState,
         layout: &Layout,
     ) -> Option<Self> {
-        let (shard, partition) = (&*cleaner.shard, &*replica.partition);
+        let shard = &*cleaner.shard;
+        let partition = &*replica.partition;
         let pressure = pressure_on(shard, partition);
         QueueSize::of(partition)
             .set_unfinished_bytes(pressure.map_or(UnfinishedBytes::All, |_| UnfinishedBytes::Unmeasured));
@@ -96,15 +97,18 @@ impl<'a, B: IoBackend> Reclamation<'a, B> {
 
     /// A backup needs the jobs that were unfinished at its moment, and must start over if they are missing.
     fn may_continue(&self) -> bool {
-        let (shard, partition) = (&self.cleaner.shard, &self.replica.partition);
+        let shard = &self.cleaner.shard;
+        let partition = &self.replica.partition;
         self.cleaner.may_clean(partition)
             && !shard.has_backup_hold(partition.raft_group())
             && pressure_on(shard, partition).is_some()
     }
 
     pub(super) async fn run(&self) -> Result<()> {
-        let (shard, partition) = (&*self.cleaner.shard, &*self.replica.partition);
-        let (began, mut result) = (shard.backend.now(), Ok(()));
+        let shard = &*self.cleaner.shard;
+        let partition = &*self.replica.partition;
+        let began = shard.backend.now();
+        let mut result = Ok(());
         for range in self.ranges.iter().take_while(|_| self.may_continue()) {
             match Box::pin(self.rewrite(range.clone())).await {
                 Err(_)
@@ -121,8 +125,9 @@ impl<'a, B: IoBackend> Reclamation<'a, B> {
     }
 
     async fn rewrite(&self, range: Range<Offset>) -> Result<()> {
-        let (shard, partition, segments) =
-            (&*self.cleaner.shard, &*self.replica.partition, self.replica.segments());
+        let shard = &*self.cleaner.shard;
+        let partition = &*self.replica.partition;
+        let segments = self.replica.segments();
         shard.log.seal_below(&partition.log, range.end, &*shard.log_events()).await?;
         // The active segment may have grown since the plan.
         let Some(last) =
@@ -161,9 +166,11 @@ impl<'a, B: IoBackend> Reclamation<'a, B> {
         mut range: Range<Offset>,
         replacement: &mut Replacement<B>,
     ) -> Result<bool> {
-        let (shard, partition) = (&*self.cleaner.shard, &*self.replica.partition);
-        let (mut pacer, mut filter, budget) =
-            (Pacer::new(self.cleaner), BatchFilter::new(), ReadBudget::paced(READ_BYTES));
+        let shard = &*self.cleaner.shard;
+        let partition = &*self.replica.partition;
+        let mut pacer = Pacer::new(self.cleaner);
+        let mut filter = BatchFilter::new();
+        let budget = ReadBudget::paced(READ_BYTES);
         while self.may_continue() {
             pacer.wait(|| Ok(())).await?;
             range.start = range.start.max(partition.log_start()).min(range.end);
@@ -200,7 +207,8 @@ impl<'a, B: IoBackend> Reclamation<'a, B> {
         filter: &mut BatchFilter,
         pacer: &mut Pacer<'_, B>,
     ) -> Result<Bytes> {
-        let (mut kept, mut finished) = (BytesMut::new(), Vec::new());
+        let mut kept = BytesMut::new();
+        let mut finished = Vec::new();
         for batch in runs.iter().flat_map(|run| Batches::new(run)) {
             finished.clear();
             finished.extend(self.finished.removable.within(batch.base_offset()..batch.next_offset()));

@@ -46,7 +46,8 @@ pub(super) async fn run<B: IoBackend>(
     outcome: &mut RoundOutcome,
 ) -> Result<RoundPlan> {
     let shard = &*cleaner.shard;
-    let (backend, log) = (&shard.backend, &replica.partition.log);
+    let backend = &shard.backend;
+    let log = &replica.partition.log;
     shard.log.seal_below(log, plan.dirty.end, &*shard.log_events()).await?;
     // Before any tombstone is removed, so that no checkpoint has the removal without the horizon.
     let horizon = shard.log.raise_tombstone_horizon(log, plan.horizon).await?.min(plan.horizon);
@@ -125,7 +126,8 @@ impl SegmentRun {
 
 impl<B: IoBackend> Round<'_, B> {
     async fn map_keys(&mut self, map: &mut KeyMap) -> Result<()> {
-        let (dirty, layout) = (self.done.dirty.clone(), self.replica.layout());
+        let dirty = self.done.dirty.clone();
+        let layout = self.replica.layout();
         self.set_progress(0, layout.bytes_in(dirty.clone()) + layout.bytes_in(Offset(0)..self.reach()));
         // The range can end inside a batch, and a read returns only batches that lie within its own range.
         let last = layout.sealed.iter().rfind(|segment| segment.base_offset < dirty.end && !dirty.is_empty());
@@ -167,8 +169,11 @@ impl<B: IoBackend> Round<'_, B> {
     }
 
     async fn clean_segments(&mut self, map: &KeyMap) -> Result<()> {
-        let (partition, segments) = (&self.replica.partition, self.replica.segments());
-        let (mut next, mut visited, mut result) = (Offset(0), self.outcome.totals.bytes_read, Ok(()));
+        let partition = &self.replica.partition;
+        let segments = self.replica.segments();
+        let mut next = Offset(0);
+        let mut visited = self.outcome.totals.bytes_read;
+        let mut result = Ok(());
         while let Some(first) = segments.sealed_at(next.max(partition.log_start()))
             && first.base_offset < self.reach()
         {
@@ -217,7 +222,8 @@ impl<B: IoBackend> Round<'_, B> {
 
     /// A segment and the neighbours that it is joined with.
     fn run_from(&self, first: SegmentInfo) -> SegmentRun {
-        let (settings, purged) = (self.replica.partition.settings(), self.done.horizon);
+        let settings = self.replica.partition.settings();
+        let purged = self.done.horizon;
         let cleaning = match self.cleaned_offset(&first) {
             Some(up_to) => Cleaning { mapped_from: self.done.dirty.start, up_to, purged },
             None => Cleaning { mapped_from: Offset(0), up_to: Offset(0), purged },
@@ -228,7 +234,9 @@ impl<B: IoBackend> Round<'_, B> {
             period_ms: settings.deletes_by_retention().then_some(period_ms),
         };
         let is_joinable = |segment: &SegmentInfo| self.cleaned_offset(segment) == Some(self.done.dirty.end);
-        let (mut segments, mut bytes, mut end) = (vec![first], first.bytes, first.end_offset);
+        let mut segments = vec![first];
+        let mut bytes = first.bytes;
+        let mut end = first.end_offset;
         // A join needs space for all of its segments at once.
         while is_joinable(&first)
             && !self.shard.log.is_full()
@@ -236,22 +244,26 @@ impl<B: IoBackend> Round<'_, B> {
             && is_joinable(&next)
             && limits.joins(&first, bytes, &next)
         {
-            (bytes, end) = (bytes + next.bytes, next.end_offset);
+            bytes = bytes + next.bytes;
+            end = next.end_offset;
             segments.push(next);
         }
         SegmentRun { segments, cleaning, intact_to: Offset(0) }
     }
 
     async fn clean_run(&mut self, run: &mut SegmentRun, map: &KeyMap) -> Result<()> {
-        let (shard, log) = (self.shard, &self.replica.partition.log);
+        let shard = self.shard;
+        let log = &self.replica.partition.log;
         if run.segments.len() == 1 && !self.loses_records(run, map).await? {
             self.check_interrupted()?;
             return shard.log.mark_cleaned(log, &run.segments[0], run.cleaning).await;
         }
         let segment_bytes = self.replica.partition.settings().segment_bytes(&shard.limits);
-        let (offsets, roll) = (run.offsets(), RollLimits { segment_bytes, segment_ms: u64::MAX });
+        let offsets = run.offsets();
+        let roll = RollLimits { segment_bytes, segment_ms: u64::MAX };
         let mut replacement = shard.log.begin_replacement(log, offsets.start, roll).await?;
-        let (mut buffer, mut removed) = (BytesMut::new(), 0);
+        let mut buffer = BytesMut::new();
+        let mut removed = 0;
         for segment in run.segments.clone() {
             let offsets = segment.base_offset..segment.end_offset;
             removed += match self.superseded(offsets.clone(), map) {
@@ -316,7 +328,8 @@ impl<B: IoBackend> Round<'_, B> {
         map: &KeyMap,
         (buffer, replacement): (&mut BytesMut, &mut Replacement<B>),
     ) -> Result<u64> {
-        let (mut reader, mut removed) = (self.reader(offsets), 0);
+        let mut reader = self.reader(offsets);
+        let mut removed = 0;
         while let Some(runs) = self.read(&mut reader).await? {
             for batch in runs.iter().flat_map(|run| Batches::new(run)) {
                 let filtered = match (run.intact_to..self.reach()).contains(&batch.base_offset()) {
@@ -372,7 +385,8 @@ impl<B: IoBackend> Round<'_, B> {
     async fn write(&mut self, buffer: &mut BytesMut, replacement: &mut Replacement<B>) -> Result<()> {
         if !buffer.is_empty() {
             self.pacer.wait(|| self.check_interrupted()).await?;
-            let (began, bytes) = (self.shard.backend.now(), buffer.len() as u64);
+            let began = self.shard.backend.now();
+            let bytes = buffer.len() as u64;
             replacement.set_chunk_pause(self.pacer.chunk_pause());
             self.shard.log.append_replacement(replacement, &[buffer.split().freeze()]).await?;
             self.outcome.totals.bytes_written += bytes;

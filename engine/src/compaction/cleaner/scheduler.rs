@@ -79,7 +79,8 @@ impl<B: IoBackend> Cleaner<B> {
     /// Runs a replica's next round, if it has one, and deletes its replaced files. Returns whether a round
     /// has finished.
     async fn clean(self: &Rc<Self>, replica: &CompactedReplica<B>) -> bool {
-        let (partition, began) = (&replica.partition, self.shard.backend.now());
+        let partition = &replica.partition;
+        let began = self.shard.backend.now();
         let plan = replica.state.borrow_mut().progress.next_round(replica.target(), &replica.layout());
         self.running.set(Some(partition.raft_group()));
         let mut outcome = RoundOutcome::default();
@@ -120,7 +121,8 @@ impl<B: IoBackend> Cleaner<B> {
     }
 
     fn add_totals(&self, replica: &CompactedReplica<B>, round: &PassSummary) {
-        let (pass, metrics) = (&mut replica.state.borrow_mut().pass.0, &mut self.metrics.borrow_mut());
+        let pass = &mut replica.state.borrow_mut().pass.0;
+        let metrics = &mut self.metrics.borrow_mut();
         pass.duration += round.duration;
         pass.bytes_read += round.bytes_read;
         pass.bytes_written += round.bytes_written;
@@ -133,8 +135,9 @@ impl<B: IoBackend> Cleaner<B> {
     }
 
     fn finish_round(&self, replica: &CompactedReplica<B>, done: &RoundPlan, outcome: RoundOutcome) {
-        let (state, layout, name) =
-            (&mut *replica.state.borrow_mut(), replica.layout(), replica.partition.name());
+        let state = &mut *replica.state.borrow_mut();
+        let layout = replica.layout();
+        let name = replica.partition.name();
         state.progress.finish_round(done, layout.start, outcome.last_tombstone);
         state.failure = None;
         state.pass.1 = state.pass.1.take().or(outcome.bad_batch);

@@ -226,7 +226,8 @@ impl Addition<'_> {
     #[inline]
     fn read(&mut self) -> Result<JobStep<Mapped>> {
         let Some(reader) = &mut self.reader else { return self.start() };
-        let (map, is_validating) = (&mut *self.map, matches!(self.phase, Phase::Validating));
+        let map = &mut *self.map;
+        let is_validating = matches!(self.phase, Phase::Validating);
         Ok(JobStep::Worked(match reader.step()? {
             Step::Record(record) if is_validating || !self.range.contains(&record.offset) => record.nanos(),
             Step::Record(record) => {
@@ -254,7 +255,8 @@ impl Addition<'_> {
     }
 
     fn insert(&mut self, first: usize, is_last: bool) -> JobStep<Mapped> {
-        let (map, mut total_nanos) = (&mut *self.map, 0);
+        let map = &mut *self.map;
+        let mut total_nanos = 0;
         let end = map.staged.len().min(first + INSERTS_PER_STEP);
         map.table.prefetch(map.staged[first..end].iter().filter_map(|record| record.key));
         for index in first..end {

@@ -19,7 +19,8 @@ impl OffsetSet {
     /// The offset must not be in the set yet.
     #[inline]
     pub(super) fn insert(&mut self, offset: usize) {
-        let (page, bit) = (offset / PAGE_BITS, offset % PAGE_BITS);
+        let page = offset / PAGE_BITS;
+        let bit = offset % PAGE_BITS;
         if page >= self.pages.len() {
             self.pages.resize_with(page + 1, || None);
         }

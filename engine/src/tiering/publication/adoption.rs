@@ -26,14 +26,15 @@ fn fingerprints(run: &[u8], offsets: Range<Offset>) -> impl Iterator<Item = (Off
 impl<B: IoBackend> Publication<'_, B> {
     /// Adopts newer uploads of this history than the committed ones. It fails if they have other records than the log.
     pub(in crate::tiering) async fn adopt(mut self) -> Result<()> {
-        let (partition, remote) = (self.partition, self.partition.remote());
+        let partition = self.partition;
+        let remote = self.partition.remote();
         self.client.check_marker().await?;
         let found = Box::pin(self.find_uploads()).await?;
         self.client.check_marker().await?;
         let Some(mut manifest) = found else { return Ok(()) };
         // The offsets of a mirror are its source's, so it has no records of its own.
-        let (compared, is_mirrored) =
-            (partition.high_watermark().max(remote.own_start()), partition.is_mirrored());
+        let compared = partition.high_watermark().max(remote.own_start());
+        let is_mirrored = partition.is_mirrored();
         let lacks_records = !is_mirrored && Box::pin(self.compare(&manifest)).await?;
         let has_loss = manifest.end() > remote.local_start()
             && (remote.awaits_adoption() || lacks_records || manifest.end() > partition.log_end());
@@ -75,7 +76,8 @@ impl<B: IoBackend> Publication<'_, B> {
     /// The manifest to adopt, if any. It has no pages.
     async fn find_uploads(&mut self) -> Result<Option<Manifest>> {
         let Publication { context, partition, client, keys, stamp, .. } = self;
-        let (state, has_loss) = (partition.remote().state(), partition.remote().awaits_adoption());
+        let state = partition.remote().state();
+        let has_loss = partition.remote().awaits_adoption();
         let mut names = client.list_all(&keys.manifests, ObjectName::parse).await?;
         // After a loss, the local log may also lack records of the committed manifest.
         names.retain(|name| {
@@ -109,13 +111,16 @@ impl<B: IoBackend> Publication<'_, B> {
 
     /// Checks that a manifest has the log's batches at the offsets that it adds. Returns whether it has more there.
     async fn compare(&self, manifest: &Manifest) -> Result<bool> {
-        let (remote, end) = (self.partition.remote(), self.partition.high_watermark());
+        let remote = self.partition.remote();
+        let end = self.partition.high_watermark();
         if self.first_local(remote.own_start()..manifest.log_start).await?.is_some() {
             return Err(self.conflict("a later log start offset"));
         }
-        let (start, mut has_more) = (remote.own_start().max(manifest.log_start), false);
+        let start = remote.own_start().max(manifest.log_start);
+        let mut has_more = false;
         for object in after(&manifest.extents, start) {
-            let (mut from, key) = (object.base.max(start), self.keys.extent(&object));
+            let mut from = object.base.max(start);
+            let key = self.keys.extent(&object);
             if self.first_local(from..object.end).await?.is_none() {
                 has_more = true;
                 continue;
@@ -134,7 +139,8 @@ impl<B: IoBackend> Publication<'_, B> {
                 if let Some((offset, _)) = local.difference(&stored).next() {
                     return Err(self.conflict(&format!("other records at offset {offset}")));
                 }
-                (has_more, from) = (has_more || stored.len() > local.len(), offsets.end);
+                has_more = has_more || stored.len() > local.len();
+                from = offsets.end;
             }
         }
         Ok(has_more)
@@ -162,10 +168,12 @@ impl<B: IoBackend> Publication<'_, B> {
 
     /// The committed batches within some offsets. It stops once it has more than `expected`.
     async fn local_batches(&self, offsets: Range<Offset>, expected: usize) -> Result<Fingerprints> {
-        let (partition, shard) = (self.partition, &self.context.shard);
+        let partition = self.partition;
+        let shard = &self.context.shard;
         let segments = partition.log.segments().expect("a partition has segments");
-        let (mut from, end, mut found) =
-            (offsets.start.max(segments.start_offset()), partition.high_watermark(), Fingerprints::new());
+        let mut from = offsets.start.max(segments.start_offset());
+        let end = partition.high_watermark();
+        let mut found = Fingerprints::new();
         let bytes_max = if expected == 0 { 1 } else { BACKFILL_CHUNK_BYTES };
         while from < offsets.end.min(end) && found.len() <= expected {
             let read = segments.read(&shard.backend, &self.context.disk_budget, from, end, bytes_max).await;

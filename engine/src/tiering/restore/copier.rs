@@ -57,8 +57,8 @@ impl<B: IoBackend> Copier<B> {
         self.error.get().cloned().map_or(Ok(()), Err)?;
         let skipped = self.skipped.take();
         for (number, ArchivedPartition { manifest, .. }) in (0..).zip(partitions) {
-            let (is_skipped, mut copies) =
-                (|object: &Extent| skipped.contains(&(number, object.base)), Vec::new());
+            let is_skipped = |object: &Extent| skipped.contains(&(number, object.base));
+            let mut copies = Vec::new();
             for run in manifest.extents.chunk_by(|one, next| is_skipped(one) == is_skipped(next)) {
                 let end = run[run.len() - 1].end;
                 if !is_skipped(&run[0]) {
@@ -91,8 +91,9 @@ impl<B: IoBackend> Copier<B> {
     }
 
     async fn copy_object(&self, partition: u32, object: Extent) -> Result<()> {
-        let (restore, keys, copy) =
-            (&self.restore, PartitionKeys::new(&self.source, partition), copy_of(&object));
+        let restore = &self.restore;
+        let keys = PartitionKeys::new(&self.source, partition);
+        let copy = copy_of(&object);
         let (from, to) = (keys.extent(&object), PartitionKeys::new(&self.target, partition).extent(&copy));
         if restore.target.document::<ObjectIndex>(&to, copy.name, Some(copy.index_range())).await.is_ok() {
             return Ok(());
@@ -141,7 +142,8 @@ impl<B: IoBackend> Copier<B> {
         let mut parts = Vec::new();
         for blocks in index.blocks.chunks(PARALLEL_DOWNLOADS) {
             let downloads = Vec::from_iter(blocks.iter().map(|&block| {
-                let (restore, key) = (self.restore.clone(), key.to_owned());
+                let restore = self.restore.clone();
+                let key = key.to_owned();
                 self.restore
                     .context
                     .shard
@@ -158,14 +160,16 @@ impl<B: IoBackend> Copier<B> {
 
     /// Writes an object that takes readers from the end of a copy over skipped offsets.
     async fn bridge(&self, partition: u32, before: &Extent, end: Offset) -> Result<Extent> {
-        let (restore, keys) = (&self.restore, PartitionKeys::new(&self.target, partition));
+        let restore = &self.restore;
+        let keys = PartitionKeys::new(&self.target, partition);
         let read = async || {
             restore
                 .target
                 .document::<ObjectIndex>(&keys.extent(before), before.name, Some(before.index_range()))
                 .await
         };
-        let (stamp, (index, _)) = (before.name.stamp, restore.retry(read).await?);
+        let stamp = before.name.stamp;
+        let (index, _) = restore.retry(read).await?;
         let name =
             ObjectName { stamp, random: restore.context.shard.backend.entropy() }.with_tag(RESTORED_TAG);
         let builder =

@@ -59,7 +59,8 @@ async fn describe<B: IoBackend>(
     keys: &PartitionKeys,
     tags: &[u32],
 ) -> Result<Vec<String>> {
-    let (names, mut all) = (client.list_all(&keys.manifests, ObjectName::parse).await?, Vec::new());
+    let names = client.list_all(&keys.manifests, ObjectName::parse).await?;
+    let mut all = Vec::new();
     for name in tags.iter().filter_map(|tag| names.iter().rfind(|name| name.tag() == *tag)) {
         if let Some(manifest) = client.intact::<Manifest>(&keys.manifest(*name), *name, None).await? {
             all.push(format!(

@@ -55,7 +55,8 @@ fn many_passes_take_bounded_memory_and_are_never_dated_early_or_much_too_late() 
 
 #[test]
 fn a_checkpoint_changes_its_format_only_with_the_first_order() {
-    let (producers, mut shares) = (Bytes::from_static(&[1, 0, 0, 0, 0, 0]), Shares::default());
+    let producers = Bytes::from_static(&[1, 0, 0, 0, 0, 0]);
+    let mut shares = Shares::default();
     let orders = applied([order(10, 0, 1), order(20, 4, 2)]);
     let bytes = join(producers.clone(), &shares, Some(&orders), None, None, None);
     let expected = "0300 02000000 0100 06000000 010000000000 0300 2c000000 \

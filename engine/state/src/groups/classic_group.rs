@@ -147,8 +147,9 @@ impl ClassicGroup {
             group.members.insert(durable.id.clone(), member);
         }
         if !group.members.is_empty() {
-            (group.phase, group.protocol, group.leader) =
-                (Phase::Stable, stored.protocol.clone(), stored.leader.clone());
+            group.phase = Phase::Stable;
+            group.protocol = stored.protocol.clone();
+            group.leader = stored.leader.clone();
         }
         group
     }

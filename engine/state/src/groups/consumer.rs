@@ -292,9 +292,10 @@ impl ConsumerGroup {
             self.add(context, id, request.instance.as_deref(), context.session_ms);
         }
         let member = self.members.get_mut(id).expect("the member exists or was just added");
-        (member.has_left_temporarily, member.classic) = (false, None);
-        (member.client_id, member.client_host) =
-            (request.client_id.as_str().into(), request.client_host.as_str().into());
+        member.has_left_temporarily = false;
+        member.classic = None;
+        member.client_id = request.client_id.as_str().into();
+        member.client_host = request.client_host.as_str().into();
         Ok(is_new)
     }
 
@@ -393,7 +394,8 @@ impl ConsumerGroup {
     /// needs no new target assignment.
     fn leave_temporarily(&mut self, context: &Context<'_>, id: &str) {
         let member = self.members.get_mut(id).expect("the member was checked");
-        (member.has_left_temporarily, member.rebalance_deadline) = (true, None);
+        member.has_left_temporarily = true;
+        member.rebalance_deadline = None;
         member.renew(context.now);
         let revoked = std::mem::take(&mut member.revoking);
         self.release(revoked.keys());
@@ -459,7 +461,8 @@ impl ConsumerGroup {
                 let message = "the group has a new coordinator; retry with the list of owned partitions";
                 return Err(Error::new(Code::NotReady, message));
             }
-            (member.epoch, member.previous_epoch) = (epoch, epoch);
+            member.epoch = epoch;
+            member.previous_epoch = epoch;
         }
         let is_assigned = |(topic, numbers): &(TopicId, Vec<PartitionNumber>)| {
             numbers.iter().all(|number| member.assigned.contains_key(&(*topic, *number)))

@@ -419,8 +419,9 @@ impl Coordinator {
     /// v9 reports as [`Code::IllegalGeneration`].
     pub fn check_commit(&mut self, now: Now, request: &CommitOffsets, is_known: bool) -> Result<()> {
         if let Some(entry) = self.groups.get_mut(request.group.as_str()) {
-            let (instance, epoch, member) =
-                (request.instance.as_deref(), request.generation, &request.member);
+            let instance = request.instance.as_deref();
+            let epoch = request.generation;
+            let member = &request.member;
             let result = match &mut entry.group {
                 GroupKind::Classic(group) => group.check_commit(now.mono, epoch, member, instance),
                 GroupKind::Consumer(group) => group.check_commit(now.mono, epoch, member, &request.offsets),

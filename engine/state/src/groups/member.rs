@@ -41,7 +41,8 @@ impl Member {
             protocols: owned(request.protocols),
         };
         let mut member = Member::restored(durable, session_deadline);
-        (member.joining, member.is_new) = (Some(call), true);
+        member.joining = Some(call);
+        member.is_new = true;
         member
     }
 

@@ -202,7 +202,8 @@ impl Metadata {
         };
         let partitions: Vec<_> = places.into_iter().zip(0..).map(partition).collect();
         partitions.iter().for_each(|partition| self.loads.add(partition));
-        (self.next_raft_group, self.next_replica) = (raft_group_end, replica_end);
+        self.next_raft_group = raft_group_end;
+        self.next_replica = replica_end;
         Ok(partitions)
     }
 

@@ -75,7 +75,8 @@ impl MetadataView {
         };
         let size = self.size();
         for topic in self.topics() {
-            let (most, min_insync) = (topic.replication.replicas_unless_single(size), min_insync(topic));
+            let most = topic.replication.replicas_unless_single(size);
+            let min_insync = min_insync(topic);
             for partition in &topic.partitions {
                 availability.add(self, partition, if partition.is_single { 1 } else { most }, min_insync);
                 availability.single_replica += usize::from(partition.is_single);

@@ -211,8 +211,9 @@ impl Init {
     /// The initialization of a standalone node.
     pub fn fresh(cluster: Uuid, directory: Uuid, shards: u16, features: u64, time: UnixMillis) -> Init {
         let member = Member { id: NodeId::FIRST, directory, shards, batch_bytes_max: 0 };
-        let (next_raft_group, next_producer, next_replica) =
-            (RaftGroupId::FIRST_DATA, ProducerId(0), FIRST_DATA_REPLICA);
+        let next_raft_group = RaftGroupId::FIRST_DATA;
+        let next_producer = ProducerId(0);
+        let next_replica = FIRST_DATA_REPLICA;
         Init { cluster, members: vec![member], features, time, next_raft_group, next_producer, next_replica }
     }
 
@@ -341,7 +342,8 @@ impl Command {
             },
             (6, 1) => Command::AllocateProducers { count: reader.u32()? },
             (7, 1 | 2) => {
-                let (topic, shard) = (reader.topic_id()?, ShardId(reader.u16()?));
+                let topic = reader.topic_id()?;
+                let shard = ShardId(reader.u16()?);
                 let node = if version == 1 { NodeId::FIRST } else { NodeId(reader.u32()?) };
                 Command::PurgeDone { topic, node, shard }
             }
@@ -432,7 +434,9 @@ fn put_init(out: &mut BytesMut, init: &Init) {
 }
 
 fn read_init(reader: &mut Reader<'_>) -> Result<Init> {
-    let (cluster, directory, shards) = (reader.uuid()?, reader.uuid()?, reader.u16()?);
+    let cluster = reader.uuid()?;
+    let directory = reader.uuid()?;
+    let shards = reader.u16()?;
     let member = Member { id: NodeId::FIRST, directory, shards, batch_bytes_max: 0 };
     Ok(Init { members: vec![member], ..read_init_common(reader, cluster)? })
 }
@@ -473,7 +477,8 @@ pub(super) fn put_create(out: &mut BytesMut, create: &CreateTopic) {
 pub(super) fn read_create(reader: &mut Reader<'_>, version: u16) -> Result<CreateTopic> {
     let id_bits = u128::from_le_bytes(*reader.fixed::<[u8; 16]>()?);
     let time = UnixMillis(reader.i64()?);
-    let (partitions, partitions_per_shard_max) = (reader.u32()?, reader.u32()?);
+    let partitions = reader.u32()?;
+    let partitions_per_shard_max = reader.u32()?;
     let name = TopicName::new(reader.string()?)?;
     let settings = reader.part(TopicSettings::decode)?;
     let replication = match version {

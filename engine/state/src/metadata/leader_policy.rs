@@ -17,7 +17,8 @@ pub struct LeaderPolicy<'a> {
 impl<'a> LeaderPolicy<'a> {
     /// Reads the rules.
     pub fn of(view: &'a MetadataView) -> LeaderPolicy<'a> {
-        let (settings, nodes) = (view.settings(), view.nodes().iter().map(|node| node.id));
+        let settings = view.settings();
+        let nodes = view.nodes().iter().map(|node| node.id);
         LeaderPolicy {
             view,
             default_racks: settings.get(None, DEFAULT_LEADER_RACKS).unwrap_or_default(),
@@ -58,7 +59,8 @@ impl<'a> LeaderPolicy<'a> {
 
     /// The replica that should lead a partition: the first, unless others suit the rules better. Those take turns.
     pub fn preferred(&self, partition: &Partition) -> Replica {
-        let (voters, racks) = (partition.voters(), self.racks(partition.raft_group));
+        let voters = partition.voters();
+        let racks = self.racks(partition.raft_group);
         let rank = |one: &&Replica| (self.is_in_maintenance(one.node), self.rack_rank(racks, one.node));
         let turn = partition.raft_group.0 as usize % (voters.len() - 1).max(1);
         let in_order = voters[..1].iter().chain(voters[1..].iter().cycle().skip(turn)).take(voters.len());

@@ -199,7 +199,9 @@ impl Node {
     pub(super) fn read(reader: &mut Reader<'_>, version: u16) -> Result<Node> {
         let mut node = Node::from_member(&read_member(reader)?);
         let state = NodeState::read(reader)?;
-        let (offline, is_later, is_rebuilding) = (reader.flag()?, reader.flag()?, reader.flag()?);
+        let offline = reader.flag()?;
+        let is_later = reader.flag()?;
+        let is_rebuilding = reader.flag()?;
         let (rack, addresses) = match reader.flag()? {
             false => (String::new(), None),
             true => (reader.string()?.to_string(), Some(Addresses::read(reader)?)),
@@ -237,7 +239,8 @@ impl Addresses {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Addresses> {
-        let (peers, native) = (Address::read(reader)?, Address::read(reader)?);
+        let peers = Address::read(reader)?;
+        let native = Address::read(reader)?;
         let count = reader.count(size_of::<u32>() + size_of::<u16>())?;
         let kafka = (0..count).map(|_| Address::read(reader)).collect::<Result<_>>()?;
         Ok(Addresses { peers, native, kafka })

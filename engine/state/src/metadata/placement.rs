@@ -99,7 +99,9 @@ impl Loads {
         let full = candidates.iter().filter(|candidate| !candidate.has_capacity());
         let full = full.map(|Candidate { node, .. }| {
             let of = (0..node.shards).map(|shard| u64::from(self.of(node.id, ShardId(shard))));
-            let (id, held, shards) = (node.id, of.sum::<u64>(), node.shards);
+            let id = node.id;
+            let held = of.sum::<u64>();
+            let shards = node.shards;
             format!("node {id} holds {held} and allows {per_shard_max} on each of {shards} shards")
         });
         // A few nodes are enough: deleting topics there also frees capacity on the others.
@@ -127,9 +129,11 @@ fn place_one(
     raft_group: u64,
     request: &PlacementRequest<'_>,
 ) -> Option<Places> {
-    let (mut places, mut taken) = (Places::new(), Vec::new());
+    let mut places = Places::new();
+    let mut taken = Vec::new();
     while places.len() < request.replicas {
-        let (is_first, leader) = (places.is_empty(), places.first().map(|(_, shard)| *shard));
+        let is_first = places.is_empty();
+        let leader = places.first().map(|(_, shard)| *shard);
         // In a two-node cluster each partition has one voter and a non-voting copy. All voters go to the same
         // node; otherwise the failure of either node would make some partitions unavailable.
         let is_fixed = is_first && candidates.len() < FAILOVER_REPLICAS && request.avoided.is_empty();
@@ -189,7 +193,8 @@ type Rank = (u32, u32, u32, u32, u64);
 
 impl<'a> Candidate<'a> {
     fn new(loads: &Loads, node: &'a Node, request: &PlacementRequest<'_>) -> Candidate<'a> {
-        let (id, topic) = (node.id, request.old);
+        let id = node.id;
+        let topic = request.old;
         let leads_of = |shard| loads.leads.get(&(id, shard)).copied().unwrap_or(0);
         let shards = (0..node.shards)
             .map(ShardId)

@@ -61,7 +61,8 @@ impl Metadata {
     /// Encodes the whole state. The same commands give the same bytes on every replica.
     pub fn snapshot(&self) -> Bytes {
         let mut out = BytesMut::new();
-        let (tables, version) = (&self.tables, layout(self.tables.features));
+        let tables = &self.tables;
+        let version = layout(self.tables.features);
         out.put_u16_le(self.format());
         put_fixed(&mut out, &self.head());
         if version > 1 {

@@ -39,7 +39,8 @@ fn settings(pairs: &[(&str, &str)]) -> TopicSettings {
 /// A topic whose id follows from its name and `time`.
 fn create(topic: &str, partitions: u32) -> CreateTopic {
     let id_bits = topic.bytes().fold(u128::from(partitions), |bits, byte| bits << 8 | u128::from(byte));
-    let (name, settings) = (name(topic), TopicSettings::default());
+    let name = name(topic);
+    let settings = TopicSettings::default();
     CreateTopic {
         name,
         id_bits,
@@ -317,7 +318,8 @@ fn producer_ids_are_allocated_once() {
 #[test]
 fn counters_at_their_end_refuse_and_never_wrap() {
     let mut fixture = Fixture { machine: Metadata::new(), index: 0 };
-    let (next_raft_group, next_producer) = (RaftGroupId(u64::MAX - 1), ProducerId(i64::MAX - 1));
+    let next_raft_group = RaftGroupId(u64::MAX - 1);
+    let next_producer = ProducerId(i64::MAX - 1);
     fixture.run(Command::Init(Init { next_raft_group, next_producer, ..init(1) }));
     assert_eq!(fixture.refused(Command::CreateTopic(create("orders", 2))).code, Code::LimitReached);
     assert_eq!(fixture.refused(Command::AllocateProducers { count: 2 }).code, Code::LimitReached);

@@ -52,7 +52,8 @@ impl Tiering {
     }
 
     pub(super) fn read(reader: &mut Reader<'_>, features: u64) -> Result<Tiering> {
-        let (url, marker) = (reader.string()?.to_owned(), reader.u64()?);
+        let url = reader.string()?.to_owned();
+        let marker = reader.u64()?;
         let topics =
             reader.sorted(|reader| Ok((reader.topic_id()?, reader.string()?.to_owned())), |row| &row.0)?;
         let claim = if Feature::StoreClaims.is_in(features) {

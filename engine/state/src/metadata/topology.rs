@@ -137,7 +137,8 @@ impl TopologyChange {
             23 => TopologyChange::Balance,
             24 => TopologyChange::EndBalance(reader.u64()?),
             25 => {
-                let (node, follows) = (NodeId(reader.u32()?), reader.flag()?);
+                let node = NodeId(reader.u32()?);
+                let follows = reader.flag()?;
                 TopologyChange::Throttle(
                     node,
                     if follows { ThrottleSide::Follower } else { ThrottleSide::Leader },

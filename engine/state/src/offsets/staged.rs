@@ -82,7 +82,8 @@ impl OffsetStore for Offsets {
     }
 
     fn resolve(&mut self, number: TransactionNumber, group: &SubscriptionName, decision: Decision) {
-        let (mut committed, mut remaining) = (BTreeMap::new(), Vec::new());
+        let mut committed = BTreeMap::new();
+        let mut remaining = Vec::new();
         for one in self.take_staged(group).into_iter().rev() {
             if one.number != number && !committed.contains_key(&one.key) {
                 remaining.push(one);

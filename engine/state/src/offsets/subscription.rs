@@ -217,7 +217,8 @@ impl Subscription {
 
     /// Removes all committed offsets of a topic.
     pub(super) fn take_topic(&mut self, topic: TopicId) -> Vec<OffsetAndMetadata> {
-        let (first, mut taken) = ((topic, PartitionNumber(0)), Vec::new());
+        let first = (topic, PartitionNumber(0));
+        let mut taken = Vec::new();
         while let Some(key) = self.offsets.first_from(&first).copied().filter(|(of, _)| *of == topic) {
             taken.extend(self.offsets.remove(&key));
         }

@@ -17,7 +17,9 @@ fn topic(number: u128) -> TopicId {
 const BOUNDS: Bounds = Bounds { subscriptions_max: 3, state_bytes_max: 1000 };
 
 fn entry(of: u128, partition: u32, offset: u64, metadata: &str) -> Entry {
-    let (topic, partition, offset) = (topic(of), PartitionNumber(partition), Offset(offset));
+    let topic = topic(of);
+    let partition = PartitionNumber(partition);
+    let offset = Offset(offset);
     Entry { topic, partition, offset, leader_epoch: 2, metadata: metadata.into() }
 }
 
@@ -220,7 +222,8 @@ fn hex(bytes: &[u8]) -> String {
 
 /// Every command with its golden bytes.
 fn golden() -> Vec<(Command, &'static str)> {
-    let (subscription, topic) = (name("ab"), topic(0xa1));
+    let subscription = name("ab");
+    let topic = topic(0xa1);
     let reset =
         Command::Reset { subscription: subscription.clone(), topic, partitions: vec![PartitionNumber(4)] };
     vec![

@@ -14,7 +14,8 @@ impl Producers {
     /// Forgets selected producers that have been idle for at least `idle`, least recently used first, until `keep`
     /// producers are left. One with an open transaction or a batch in flight always stays.
     pub fn forget_idle(&mut self, idle: Duration, keep: usize, is_selected: impl Fn(ProducerId) -> bool) {
-        let (mut next, before) = (self.oldest, self.known);
+        let mut next = self.oldest;
+        let before = self.known;
         while self.known > keep
             && let Some(slot) = self.slots.get(next)
             && Duration::from_secs((self.clock - slot.used_at).into()) >= idle

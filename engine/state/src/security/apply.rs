@@ -39,7 +39,8 @@ impl SecurityTables {
     fn apply(&mut self, change: &SecurityChange, deleted: &mut Vec<Acl>) -> Result<bool> {
         Ok(match change {
             SecurityChange::Init { mode, secret, admin, credentials } => {
-                (self.mode, self.secret) = (Some(*mode), *secret);
+                self.mode = Some(*mode);
+                self.secret = *secret;
                 self.set_super_user(&principal_of(admin), true);
                 self.alter_user(admin, credentials, &[])?
             }
@@ -136,7 +137,8 @@ impl SecurityTables {
         for entity in self.quotas.of_user(name) {
             self.set_rates(&entity, Rates::default());
         }
-        let (principal, permission) = (Some(principal), Some(Permission::Allow));
+        let principal = Some(principal);
+        let permission = Some(Permission::Allow);
         Ok(self.delete_acls(&AclFilter { principal, permission, ..AclFilter::default() }))
     }
 
@@ -164,7 +166,8 @@ impl SecurityTables {
     }
 
     pub(super) fn add_acl(&mut self, acl: Acl) -> bool {
-        let (bytes, is_new) = (acl_bytes(&acl), self.acls.insert(acl));
+        let bytes = acl_bytes(&acl);
+        let is_new = self.acls.insert(acl);
         self.bytes += if is_new { bytes } else { 0 };
         is_new
     }

@@ -146,7 +146,8 @@ impl SecurityTables {
             false => Err(reader.malformed(&format!("{row} is invalid or out of order"))),
         };
         for _ in 0..reader.count(1)? {
-            let (name, id) = (read_string(reader)?, reader.u64()?);
+            let name = read_string(reader)?;
+            let id = reader.u64()?;
             let user = User { name, id, credentials: reader.list(read_credential)? };
             let is_valid = check_user(&user.name, &user.credentials, &[]).is_ok()
                 && user.credentials.is_sorted_by_key(|credential| credential.mechanism)
@@ -166,7 +167,8 @@ impl SecurityTables {
             require(reader, is_valid && tables.acls.last() == Some(&acl), "an ACL")?;
         }
         for _ in 0..reader.count(1)? {
-            let (entity, rates) = (read_entity(reader)?, Rates([reader.u64()?, reader.u64()?]));
+            let entity = read_entity(reader)?;
+            let rates = Rates([reader.u64()?, reader.u64()?]);
             let is_valid = check_entity(&entity).is_ok() && rates != Rates::default();
             require(reader, is_valid && tables.quotas.last_key() < Some(&entity), "a quota")?;
             tables.set_rates(&entity, rates);

@@ -163,9 +163,10 @@ pub struct Acquisitions {
 impl Acquisitions {
     /// Starts from the durable state.
     pub fn new(ledger: &Ledger, rules: &Rules, now: Mono) -> Acquisitions {
-        let (next, mut slots) = (ledger.acquired_to(), RangeMap::new());
-        let (unfinished, mut unread) =
-            (ledger.acknowledged().gaps(ledger.start()..next), OffsetRanges::default());
+        let next = ledger.acquired_to();
+        let mut slots = RangeMap::new();
+        let unfinished = ledger.acknowledged().gaps(ledger.start()..next);
+        let mut unread = OffsetRanges::default();
         // A worker may have held and processed these records, so they count as delivered once.
         // With an order, they may just as well have been waiting.
         match rules.order {
@@ -330,8 +331,10 @@ impl Acquisitions {
         bounds: &PartitionBounds,
         rules: &Rules,
     ) -> Vec<Acquired> {
-        let (mut left, mut acquired): (u64, Vec<Acquired>) = (records_max, Vec::new());
-        let (since, until) = (bounds.now.mono, bounds.now.mono.plus(rules.lock));
+        let mut left: u64 = records_max;
+        let mut acquired: Vec<Acquired> = Vec::new();
+        let since = bounds.now.mono;
+        let until = bounds.now.mono.plus(rules.lock);
         let capacity_end = self.capacity_end(bounds, rules);
         for (gap, run) in stored.gaps_and_runs() {
             self.pass_gap(gap, bounds, rules);
@@ -340,7 +343,8 @@ impl Acquisitions {
                 if left == 0 || (is_alone && !acquired.is_empty()) {
                     return acquired;
                 }
-                let (first, deliveries) = (range.start, deliveries.saturating_add(1));
+                let first = range.start;
+                let deliveries = deliveries.saturating_add(1);
                 let end = range.end.min(first.plus(if is_alone { 1 } else { left }));
                 left = if is_alone { 0 } else { left - (end.0 - first.0) };
                 acquired.push(Acquired { first, end, deliveries });

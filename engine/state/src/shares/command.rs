@@ -140,7 +140,9 @@ pub(super) fn read_runs(reader: &mut Reader<'_>) -> Result<Vec<(Range<Offset>, R
 
 fn read_run(reader: &mut Reader<'_>) -> Result<(Range<Offset>, RecordState)> {
     let range = Offset(reader.u64()?)..Offset(reader.u64()?);
-    let (number, deliveries, due) = (reader.u8()?, reader.u8()?, UnixMillis(reader.i64()?));
+    let number = reader.u8()?;
+    let deliveries = reader.u8()?;
+    let due = UnixMillis(reader.i64()?);
     let state = match number {
         0 => RecordState::Acknowledged,
         1 => RecordState::Released { deliveries, due },

@@ -330,7 +330,8 @@ impl JobIndex {
     pub(super) fn release(&mut self, range: Range<Offset>, deliveries: u8, retry_at: UnixMillis) {
         let now = self.now;
         self.change(range, |job| {
-            (job.deliveries, job.retry_at) = (deliveries, retry_at);
+            job.deliveries = deliveries;
+            job.retry_at = retry_at;
             job.classify(now);
         });
     }

@@ -78,10 +78,11 @@ pub(crate) fn read_ledgers(reader: &mut Reader<'_>) -> Result<Shares> {
 
 fn read_ledger(reader: &mut Reader<'_>) -> Result<(Box<str>, Ledger)> {
     let name = reader.string()?.into();
-    let (start, acquired_to) = (Offset(reader.u64()?), Offset(reader.u64()?));
+    let start = Offset(reader.u64()?);
+    let acquired_to = Offset(reader.u64()?);
     let deletes_acknowledged = reader.flag()?;
-    let (mut ledger, mut last) =
-        (Ledger::new(start, deletes_acknowledged), (start, RecordState::Acknowledged));
+    let mut ledger = Ledger::new(start, deletes_acknowledged);
+    let mut last = (start, RecordState::Acknowledged);
     for (range, state) in read_runs(reader)? {
         let (from, before) = last;
         // Adjacent runs with the same state are merged, and an acknowledged run at the start advances the

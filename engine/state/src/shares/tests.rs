@@ -99,7 +99,8 @@ impl Model {
     }
 
     fn bounds(&self) -> PartitionBounds {
-        let (log_start, end) = (Offset(self.log_start), Offset(RECORDS));
+        let log_start = Offset(self.log_start);
+        let end = Offset(RECORDS);
         PartitionBounds { log_start, end, start: self.ledger().start(), now: at(self.ms) }
     }
 
@@ -111,7 +112,8 @@ impl Model {
         for (range, _) in &states {
             (range.start.0..range.end.0).for_each(|offset| self.seen[offset as usize].holder = None);
         }
-        let (acquired_to, log_start) = (self.acquisitions.acquired_to(), Offset(self.log_start));
+        let acquired_to = self.acquisitions.acquired_to();
+        let log_start = Offset(self.log_start);
         self.proposed.push_back(Acknowledge { name: "jobs".into(), acquired_to, log_start, states });
     }
 
@@ -214,7 +216,8 @@ impl Model {
                 // Deleted records have no holder.
                 self.seen[..self.log_start as usize].iter_mut().for_each(|seen| seen.holder = None);
                 // An acknowledge command writes the new log start to the log.
-                let (acquired_to, log_start) = (self.acquisitions.acquired_to(), Offset(self.log_start));
+                let acquired_to = self.acquisitions.acquired_to();
+                let log_start = Offset(self.log_start);
                 let acknowledge =
                     Acknowledge { name: "jobs".into(), acquired_to, log_start, states: Vec::new() };
                 self.proposed.push_back(acknowledge);
@@ -414,7 +417,8 @@ fn the_window_moves_past_a_bounded_number_of_unwritten_dead_letters() {
     let limit = acquisitions::DEAD_RANGES_MAX as u64;
     for (ranges, is_open) in [(limit, true), (limit + 1, false)] {
         // Each dead record is followed by a whole window of finished ones.
-        let (step, mut ledger) = (RULES.window + 1, Ledger::new(Offset(0), true));
+        let step = RULES.window + 1;
+        let mut ledger = Ledger::new(Offset(0), true);
         let starts = (0..ranges).map(|index| index * step);
         let states = starts
             .flat_map(|at| [(run(at, at + 1), dead), (run(at + 1, at + step), RecordState::Acknowledged)]);

@@ -191,7 +191,8 @@ impl StoreClaim {
     /// The change that the claims in the store call for, if any.
     pub fn after_listing(&self, claims: &[ObjectName]) -> Option<StoreClaim> {
         let rival = self.rival(claims);
-        let (top, mut next) = (rival.unwrap_or(self.rank), self.in_state(ClaimState::Announcing));
+        let top = rival.unwrap_or(self.rank);
+        let mut next = self.in_state(ClaimState::Announcing);
         next.rank = Rank { starts: top.starts.saturating_add(1), ..top };
         match (self.state, rival) {
             (ClaimState::Outranked | ClaimState::Detached, _) => return None,
@@ -203,7 +204,8 @@ impl StoreClaim {
                 next.lineage.own.splice(..0, forgotten.map(ObjectName::tag));
             }
             (state, Some(_)) if state.writes() && top.follows(self.rank) => {
-                (next.state, next.rank.objections) = (state, top.objections.saturating_add(1));
+                next.state = state;
+                next.rank.objections = top.objections.saturating_add(1);
             }
             (_, Some(_)) => next = self.in_state(ClaimState::Outranked),
             (ClaimState::Announcing, None) if claims.contains(&self.name()) => {

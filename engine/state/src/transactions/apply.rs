@@ -104,7 +104,8 @@ impl Transactions {
         state: TransactionalId,
         bounds: TransactionBounds,
     ) -> Result<ProducerEpoch> {
-        let (count, producer) = (self.ids.len(), state.producer);
+        let count = self.ids.len();
+        let producer = state.producer;
         if count >= bounds.ids_max as usize {
             return Err(limit(format!(
                 "the limit of {count} transactional ids is reached; reuse ids, or raise limits.transactional_ids_max"
@@ -140,7 +141,8 @@ impl Transactions {
                 "the coordinator has no space for more open transactions; retry when others have ended",
             );
         }
-        (state.previous, state.last_decision) = (None, None);
+        state.previous = None;
+        state.last_decision = None;
         Ok(state.ongoing.get_or_insert_with(|| {
             self.next_number = self.next_number.saturating_add(1);
             let number = TransactionNumber(self.next_number);
@@ -161,7 +163,9 @@ fn init(
         current.map_or(Ok(()), |current| state.check_producer(current))?;
         state.decide(Decision::Abort, state.next_producer(spare)?, offsets);
     }
-    (state.previous, state.last_decision, state.timeout_ms) = (current, None, timeout_ms);
+    state.previous = current;
+    state.last_decision = None;
+    state.timeout_ms = timeout_ms;
     Ok(())
 }
 

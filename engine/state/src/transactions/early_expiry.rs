@@ -32,7 +32,8 @@ struct Application {
 impl EarlyExpiry {
     /// Starts a selection if the ids are above 90% of a limit.
     pub fn new(all: &Transactions, bounds: TransactionBounds, now: UnixMillis) -> Option<EarlyExpiry> {
-        let (count, count_max) = (all.count() as u64, u64::from(bounds.ids_max));
+        let count = all.count() as u64;
+        let count_max = u64::from(bounds.ids_max);
         let counts_bytes = all.bytes.saturating_mul(count_max) > count.saturating_mul(bounds.id_bytes_max());
         let (size, limit) =
             if counts_bytes { (all.bytes, bounds.id_bytes_max()) } else { (count, count_max) };

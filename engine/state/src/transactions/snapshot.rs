@@ -108,7 +108,8 @@ impl Transaction {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Transaction> {
-        let (number, started) = (TransactionNumber(reader.u64()?), UnixMillis(reader.i64()?));
+        let number = TransactionNumber(reader.u64()?);
+        let started = UnixMillis(reader.i64()?);
         let partitions = reader.sorted(|reader| reader.u64().map(RaftGroupId), |partition| partition)?;
         let groups = reader.sorted(SubscriptionName::read, |group| group)?;
         Ok(Transaction {

@@ -143,7 +143,8 @@ impl TransactionalId {
             }
         }
         self.previous = (next != self.producer && next.epoch != FENCING_EPOCH).then_some(self.producer);
-        (self.producer, self.last_decision) = (next, Some(decision));
+        self.producer = next;
+        self.last_decision = Some(decision);
     }
 
     /// Aborts the ongoing transaction without a request of its producer, which needs a new epoch afterwards.

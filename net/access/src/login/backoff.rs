@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn the_delay_doubles_for_one_address_and_is_forgotten() {
-        let (backoff, now) = (Backoff::default(), Mono(1));
+        let backoff = Backoff::default();
+        let now = Mono(1);
         let [failing, same_host, other] =
             ["fd00:0:0:1::1", "fd00:0:0:1::2", "fd00:0:0:2::1"].map(|ip| ip.parse().unwrap());
         let delays: Vec<_> = (0..100).map(|_| backoff.record(failing, now).as_millis()).collect();

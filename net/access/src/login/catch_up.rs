@@ -39,8 +39,9 @@ impl<B: IoBackend> Access<B> {
         else {
             return;
         };
-        let (state, backend, limit) =
-            (&node.logins.catch_up, self.shard.backend(), self.login_wait_max().min(INTERVAL));
+        let state = &node.logins.catch_up;
+        let backend = self.shard.backend();
+        let limit = self.login_wait_max().min(INTERVAL);
         let until = self.now().plus(limit);
         if let Some(id) = state.start(self.now()) {
             if let Ok(Ok(version)) = timeout(backend, limit, router.call_controller(MetadataVersion)).await {

@@ -43,7 +43,8 @@ impl<B: IoBackend> Access<B> {
         if self.needs_login() {
             self.with_session(|session, _| {
                 let all = session.node.logins.pending.clone();
-                let (arrival, ahead) = (all.arrivals.fetch_add(1, Relaxed), all.open.fetch_add(1, Relaxed));
+                let arrival = all.arrivals.fetch_add(1, Relaxed);
+                let ahead = all.open.fetch_add(1, Relaxed);
                 session.login.pending = Some(Pending { all, arrival, ahead, requests: 0 });
             });
         }

@@ -40,11 +40,15 @@ impl NodeSecurity {
 
 impl<B: IoBackend> Access<B> {
     pub(super) async fn check_bearer_token(&self, message: &[u8]) -> Result<Progress> {
-        let (message, node) = (BearerMessage::parse(message)?, self.login_node()?);
+        let message = BearerMessage::parse(message)?;
+        let node = self.login_node()?;
         let verifier = node.verifier()?;
-        let (refresh, refreshes, started) = (verifier.next_refresh(), verifier.refreshes(), self.now());
+        let refresh = verifier.next_refresh();
+        let refreshes = verifier.refreshes();
+        let started = self.now();
         let verify = || {
-            let (verifier, token) = (verifier.clone(), message.token.to_owned());
+            let verifier = verifier.clone();
+            let token = message.token.to_owned();
             let now = UnixMillis(self.shard.backend().wall_ms());
             self.compute(move || verifier.verify_after(refresh, &token, now))
         };
@@ -68,7 +72,8 @@ impl<B: IoBackend> Access<B> {
 
     pub(super) fn check_local_token(&self, message: &[u8]) -> Result<Progress> {
         let (principal, proof) = self.with_login(|session, _| {
-            let (config, host) = (&session.node.login, session.host());
+            let config = &session.node.login;
+            let host = session.host();
             let is_local = host.is_loopback() || config.local_addresses.iter().any(|own| own.to_canonical() == host);
             let matches = |token: &String| !token.is_empty() && is_same_token(token.as_bytes(), message);
             if is_local && config.local_token.iter().any(matches) {

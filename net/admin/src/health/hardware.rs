@@ -24,7 +24,8 @@ pub fn failed_drives(shards: &[Value]) -> BTreeSet<String> {
 /// One warning for each slow drive.
 pub(super) fn slow_drives<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
     let warning = |shard: &Value| {
-        let (directory, node) = (shard["directory"].as_str()?, &shard["node_id"]);
+        let directory = shard["directory"].as_str()?;
+        let node = &shard["node_id"];
         Some(format!("the drive of {directory} on node {node} is slow, so leaders avoid it: check the drive"))
     };
     shards.filter(|shard| shard["cluster"]["drive_slow"] == true).filter_map(warning).collect()
@@ -33,7 +34,8 @@ pub(super) fn slow_drives<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeS
 /// One warning for each directory that has started on a recent copy.
 pub(super) fn lost_writes<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
     let warning = |shard: &Value| {
-        let (directory, node) = (shard["directory"].as_str()?, &shard["node_id"]);
+        let directory = shard["directory"].as_str()?;
+        let node = &shard["node_id"];
         Some(format!(
             "{directory} on node {node} is an old copy, so its sole replicas may lack acknowledged records: see \"An old \
              copy of a node\" in docs/operate.md"

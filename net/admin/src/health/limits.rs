@@ -26,7 +26,8 @@ pub(super) fn warnings(shard: &Value) -> impl Iterator<Item = String> {
 fn findings(shard: &Value, is_reached: bool) -> impl Iterator<Item = String> {
     LIMITS.into_iter().filter_map(move |(name, subject, percent, remedy)| {
         let usage = &shard["coordinator_limits"][name];
-        let (used, max) = (number(usage, "/used"), number(usage, "/max"));
+        let used = number(usage, "/used");
+        let max = number(usage, "/max");
         let shown = if name.ends_with("_bytes") { bytes } else { count };
         let state = if is_reached { "at their limit, so new ones are rejected" } else { "near their limit" };
         (usage["reached"] == is_reached && used.saturating_mul(100) > max.saturating_mul(percent))

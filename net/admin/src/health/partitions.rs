@@ -38,7 +38,8 @@ impl PartitionViews {
     pub fn fetch(client: &mut NodeClient, topics: &[TopicMetadata]) -> Result<PartitionViews> {
         let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
         let descriptions = client.describe(partitions())?;
-        let (mut reports, mut unreported) = (BTreeMap::new(), PartitionStatus::Unknown);
+        let mut reports = BTreeMap::new();
+        let mut unreported = PartitionStatus::Unknown;
         if client.require(FEATURE_HEALTH).is_ok() {
             for some in Vec::from_iter(partitions().map(|one| one.group)).chunks(HEALTH_PARTITIONS_MAX) {
                 let reply = client.call_node(&DescribeHealthRequest { raft_groups: some.to_vec() })?;

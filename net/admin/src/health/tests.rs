@@ -125,8 +125,10 @@ fn no_node_may_restart_with_problems_on_two_nodes_or_in_the_whole_cluster() {
 fn an_isolated_node_uses_the_view_of_the_majority() {
     let cluster = cluster(|all| {
         all[0]["cluster"]["whole"]["controller"] = Value::Null;
-        (all[0]["cluster"]["available"], all[0]["cluster"]["leaderless"]) = (0.into(), 3.into());
-        (all[1]["cluster"]["available"], all[1]["cluster"]["whole"]["controller"]) = (2.into(), 2.into());
+        all[0]["cluster"]["available"] = 0.into();
+        all[0]["cluster"]["leaderless"] = 3.into();
+        all[1]["cluster"]["available"] = 2.into();
+        all[1]["cluster"]["whole"]["controller"] = 2.into();
     });
     assert_eq!((cluster.controller, cluster.stopped), (Some(2), 0));
     assert_eq!(results(&cluster), (false, vec![1]));
@@ -158,7 +160,8 @@ fn nodes_of_the_previous_release_are_judged_by_what_they_report() {
 #[test]
 fn a_nodes_lag_is_the_largest_that_any_leader_reports() {
     let cluster = cluster(|all| {
-        (all[0]["cluster"]["behind"], all[2]["cluster"]["behind"]) = (behind(2, 0, 7), behind(2, 0, 3));
+        all[0]["cluster"]["behind"] = behind(2, 0, 7);
+        all[2]["cluster"]["behind"] = behind(2, 0, 3);
     });
     assert_eq!((cluster.nodes[1].behind, cluster.nodes[1].entries_behind_max), (2, 7));
 }
@@ -175,8 +178,8 @@ fn a_fault_of_the_store_fails_the_check_only_for_unreadable_records_and_allows_r
     for (key, value) in
         [("reachable", &json!(false)), ("failing", &list), ("failing_purges", &list), ("unreadable", &list)]
     {
-        let (cluster, is_warning) =
-            (cluster(|all| all[1]["tiering"][key] = value.clone()), key != "unreadable");
+        let cluster = cluster(|all| all[1]["tiering"][key] = value.clone());
+        let is_warning = key != "unreadable";
         assert_eq!(
             (results(&cluster), cluster.warnings().len()),
             ((is_warning, vec![1, 2, 3]), is_warning.into()),

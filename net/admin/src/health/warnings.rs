@@ -99,8 +99,8 @@ fn refused_clients<'a>(shards: impl Iterator<Item = &'a Value>) -> Vec<String> {
 fn clock_skew(shard: &Value) -> Option<String> {
     let ms =
         shard["cluster"]["clock_skew_ms"].as_i64().filter(|ms| ms.saturating_abs() > CLOCK_SKEW_MS_MAX)?;
-    let (skew, side) =
-        (duration(Duration::from_millis(ms.unsigned_abs())), if ms > 0 { "ahead of" } else { "behind" });
+    let skew = duration(Duration::from_millis(ms.unsigned_abs()));
+    let side = if ms > 0 { "ahead of" } else { "behind" };
     Some(format!(
         "the clock of node {} is {skew} {side} the cluster's median: synchronize it",
         shard["node_id"]

@@ -140,7 +140,8 @@ impl Overview {
     }
 
     pub fn between(before: &Sample, now: &Sample) -> Overview {
-        let (mut intervals, mut nodes) = (Vec::new(), Vec::new());
+        let mut intervals = Vec::new();
+        let mut nodes = Vec::new();
         for node in &now.cluster.nodes {
             let interval = Interval::of(node.node, before, now).filter(|_| !node.shards.is_empty());
             let error = if node.shards.is_empty() {
@@ -210,8 +211,9 @@ fn latency(intervals: &[Interval<'_>]) -> Latency {
         }
         Some(Percentiles { p50_us: sum.quantile_us(0.5)?, p99_us: sum.quantile_us(0.99)? })
     };
-    let (queueing, disk, followers) =
-        (of(|all| &all.queueing), of(|all| &all.disk), of(|all| &all.followers));
+    let queueing = of(|all| &all.queueing);
+    let disk = of(|all| &all.disk);
+    let followers = of(|all| &all.followers);
     let stages = [(queueing, "queueing"), (disk, "disk"), (followers, "followers")];
     let slowest = stages
         .into_iter()

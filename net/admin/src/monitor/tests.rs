@@ -9,8 +9,9 @@ fn sample(
     bytes_in: u64,
     change: impl FnOnce(&mut ShardActivity, &mut TopicActivity, &mut ClientActivity),
 ) -> Sample {
-    let (traffic, age_us, text) =
-        (Traffic { bytes_in, ..Traffic::default() }, seconds * 1_000_000, String::new);
+    let traffic = Traffic { bytes_in, ..Traffic::default() };
+    let age_us = seconds * 1_000_000;
+    let text = String::new;
     let mut load = ShardActivity { uptime_us: age_us, traffic, ..ShardActivity::default() };
     let mut topic = TopicActivity { traffic, disk_bytes: bytes_in, ..TopicActivity::default() };
     let identity =

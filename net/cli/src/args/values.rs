@@ -35,7 +35,8 @@ pub fn servers(text: &str) -> flumen_model::Result<Servers> {
 
 /// Replaces the escapes `\t`, `\n`, `\r`, `\0`, `\x1f` and `\\`. Any other backslash is kept.
 pub fn unescaped(text: &str) -> String {
-    let (mut plain, mut rest) = (String::new(), text);
+    let mut plain = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
         let hex = after.strip_prefix('x').and_then(|digits| u8::from_str_radix(digits.get(..2)?, 16).ok());
         let (character, length) = match after.chars().next() {

@@ -56,7 +56,8 @@ fn add(args: &AddAclArgs, servers: &Servers) -> Result<Vec<Acl>> {
     if args.operations.is_empty() && args.grants.consume.is_empty() && !args.groups.is_empty() {
         return Err(Error::new(Code::InvalidRequest, "--group needs --operation or --consume"));
     }
-    let (mut node_client, mut principals) = (NodeClient::connect(servers)?, args.principals.clone());
+    let mut node_client = NodeClient::connect(servers)?;
+    let mut principals = args.principals.clone();
     for other in args.principals.iter().flat_map(|typed| subjects::alternatives(&mut node_client, typed)) {
         // An allow must not reach a principal that the operator did not name.
         match args.deny {
@@ -97,7 +98,8 @@ fn list(filter: AclFilter, servers: &Servers) -> Result<Vec<Acl>> {
 }
 
 fn delete(args: &AclFilterArgs, servers: &Servers) -> Result<Vec<Acl>> {
-    let (mut node_client, filter) = (NodeClient::connect(servers)?, filter(args));
+    let mut node_client = NodeClient::connect(servers)?;
+    let filter = filter(args);
     let deleted = node_client.call_node(&DeleteAclsRequest { filter: filter.clone() })?.acls;
     for other in filter
         .principal

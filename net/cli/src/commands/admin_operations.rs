@@ -81,8 +81,9 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, output: OutputFor
 }
 
 fn reassignment_of(args: &ReassignArgs, servers: &Servers) -> Result<AdminOperation> {
-    let (mut node_client, name, number) =
-        (NodeClient::connect(servers)?, &args.partition.topic, args.partition.partition);
+    let mut node_client = NodeClient::connect(servers)?;
+    let name = &args.partition.topic;
+    let number = args.partition.partition;
     let raft_group = NodeClient::partition(&node_client.topic(name)?, number)?.group;
     let replicas = nodes_of(args, &node_client)?.len();
     if !(args.cancel || args.shrink) && args.to.len() < replicas {
@@ -152,8 +153,11 @@ pub(super) fn submit_and_wait(
     let mut nodes = VecDeque::from([node_client.server().to_owned()]);
     nodes.extend(cluster::addresses(node_client)?);
     let mut now = call_any_node(&mut nodes, operation)?;
-    let (bar, began) = (progress::fraction("reassigning"), Instant::now());
-    let (mut most, mut noted, mut changed) = ((0, 0), None::<Instant>, began);
+    let bar = progress::fraction("reassigning");
+    let began = Instant::now();
+    let mut most = (0, 0);
+    let mut noted = None::<Instant>;
+    let mut changed = began;
     let waits_for_leaders = !matches!(operation, AdminOperation::Remove(..));
     let is_running = |now: &ReassignmentProgress, changed: Instant| {
         !is_done(operation, now)
@@ -269,8 +273,8 @@ fn estimate(
 ) -> (f64, Option<String>) {
     // Reassigning an empty partition takes about as long as copying this many bytes.
     const EMPTY_BYTES: u64 = 1 << 20;
-    let (all, left) =
-        (bytes + partitions * EMPTY_BYTES, progress.bytes_left + partitions_left(progress) * EMPTY_BYTES);
+    let all = bytes + partitions * EMPTY_BYTES;
+    let left = progress.bytes_left + partitions_left(progress) * EMPTY_BYTES;
     let remaining = Duration::try_from_secs_f64(took.as_secs_f64() * left as f64 / (all - left) as f64)
         .ok()
         .filter(|_| left > 0);

@@ -213,7 +213,8 @@ mod tests {
     /// The text when the nodes at some indexes respond.
     fn text(mut cluster: Cluster, responding: &[usize]) -> String {
         for node in responding {
-            (cluster.nodes[*node].leads, cluster.nodes[*node].shards) = (Some(1), vec![json!({})]);
+            cluster.nodes[*node].leads = Some(1);
+            cluster.nodes[*node].shards = vec![json!({})];
         }
         Status::of(cluster).text()
     }

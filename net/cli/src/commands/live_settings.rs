@@ -70,7 +70,8 @@ fn overview(servers: &Servers) -> Result<Overview> {
 }
 
 fn get(key: Option<&str>, servers: &Servers, output: OutputFormat) -> Result<()> {
-    let (only, mut overview) = (key.map(named).transpose()?, overview(servers)?);
+    let only = key.map(named).transpose()?;
+    let mut overview = overview(servers)?;
     warn_of_missing_nodes(&overview)?;
     overview.settings.retain(|row| only.is_none_or(|only| only.key == row.key));
     output.print(&json!({ "settings": overview.settings }), |_| {

@@ -42,11 +42,14 @@ pub(super) fn run(
 }
 
 fn wait_for_transfers(node: NodeId, before: Option<u64>, servers: &Servers) -> Result<()> {
-    let (bar, mut fewest, mut changed) = (progress::fraction("moving leaders"), u64::MAX, Instant::now());
+    let bar = progress::fraction("moving leaders");
+    let mut fewest = u64::MAX;
+    let mut changed = Instant::now();
     while fewest > 0 && changed.elapsed() < PROGRESS_TIMEOUT {
         std::thread::sleep(POLL_INTERVAL);
         if let Some(left) = leaderships(node, servers)?.filter(|left| *left < fewest) {
-            (fewest, changed) = (left, Instant::now());
+            fewest = left;
+            changed = Instant::now();
             let all = before.unwrap_or(0).max(left).max(1);
             bar.set_position((all - left) * progress::FRACTION_STEPS / all);
         }
@@ -65,7 +68,8 @@ fn wait_for_transfers(node: NodeId, before: Option<u64>, servers: &Servers) -> R
 
 /// The partitions and the roles that a node leads, if that is known.
 fn leaderships(node: NodeId, servers: &Servers) -> Result<Option<u64>> {
-    let (cluster, id) = (gather(servers)?, u64::from(node.0));
+    let cluster = gather(servers)?;
+    let id = u64::from(node.0);
     let roles =
         [cluster.controller, cluster.coordinator].into_iter().filter(|role| role.is_none_or(|at| at == id));
     let member = cluster.nodes.iter().find(|member| member.node == id);

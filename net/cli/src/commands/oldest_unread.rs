@@ -24,7 +24,9 @@ impl OldestUnread {
         partition: &PartitionMetadata,
         unread: Range<Offset>,
     ) -> Result<OldestUnread> {
-        let (mut offset, mut bytes_max, mut scratch) = (unread.start, 1, Vec::new());
+        let mut offset = unread.start;
+        let mut bytes_max = 1;
+        let mut scratch = Vec::new();
         while offset < unread.end {
             let request =
                 FetchRequest { group: partition.group, offset, bytes_max, wait_ms: 0, bytes_min: 0 };

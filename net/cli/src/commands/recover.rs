@@ -78,7 +78,8 @@ fn request_recovery(servers: &Servers, lost: &[NodeId], is_confirmed: bool) -> R
 
 impl Row {
     fn of(loss: &QuorumLoss) -> Row {
-        let (partition, end) = (format!("{}/{}", loss.topic, loss.partition), loss.end);
+        let partition = format!("{}/{}", loss.topic, loss.partition);
+        let end = loss.end;
         let (description, possible_loss) = match (loss.group, loss.keeper, loss.records_missing) {
             (RaftGroupId::METADATA, ..) => {
                 ("metadata".to_owned(), "the last changes of topics and nodes".to_owned())
@@ -146,7 +147,9 @@ mod tests {
     use flumen_model::{Offset, PartitionNumber};
 
     fn row(topic: &str, keeper: Option<NodeId>, records_missing: u64) -> Row {
-        let (raft_group, partition, end) = (RaftGroupId::FIRST_DATA, PartitionNumber(0), Offset(7));
+        let raft_group = RaftGroupId::FIRST_DATA;
+        let partition = PartitionNumber(0);
+        let end = Offset(7);
         Row::of(&QuorumLoss {
             group: raft_group,
             topic: topic.to_owned(),

@@ -57,7 +57,8 @@ pub struct Rights<'a>(pub &'a mut NodeClient);
 impl Rights<'_> {
     /// Fails with all of these rights that are missing.
     pub fn require(&mut self, rights: &[(Operation, Resource<'_>)]) -> Result<()> {
-        let (mut code, mut missing) = (None, Vec::new());
+        let mut code = None;
+        let mut missing = Vec::new();
         for &(operation, resource) in rights {
             if !self.request(operation, resource.resource_type(), Some(resource.name()), true)? {
                 code.get_or_insert(resource.denied(operation).code);

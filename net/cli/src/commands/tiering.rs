@@ -51,8 +51,8 @@ pub(super) fn run(command: &TieringCommand, servers: &Servers, output: OutputFor
         TieringCommand::Status => Operation::Status,
     };
     let timeout = if matches!(operation, Operation::Set(_)) { LISTING_TIMEOUT } else { TIMEOUT };
-    let (mut client, waiting) =
-        (connect(servers, timeout)?, print::progress::waiting("checking the store from every node"));
+    let mut client = connect(servers, timeout)?;
+    let waiting = print::progress::waiting("checking the store from every node");
     let status = call::<Status>(&mut client, &operation);
     waiting.finish_and_clear();
     output.print(&status?, status_text);
@@ -60,12 +60,12 @@ pub(super) fn run(command: &TieringCommand, servers: &Servers, output: OutputFor
 }
 
 fn list(servers: &Servers, url: Option<String>, output: OutputFormat) -> Result<()> {
-    let (mut client, waiting) =
-        (connect(servers, LISTING_TIMEOUT)?, print::progress::waiting("listing the store"));
+    let mut client = connect(servers, LISTING_TIMEOUT)?;
+    let waiting = print::progress::waiting("listing the store");
     let topics = call::<Vec<StoredTopic>>(&mut client, &Operation::List(url));
     waiting.finish_and_clear();
-    let (topics, mut table) =
-        (topics?, Table::new(&["TOPIC", "PARTITIONS", "ID", "CLUSTER"].map(|title| (title, Align::Left))));
+    let topics = topics?;
+    let mut table = Table::new(&["TOPIC", "PARTITIONS", "ID", "CLUSTER"].map(|title| (title, Align::Left)));
     for one in &topics {
         table.row([
             escape::line(&one.name).to_string(),
@@ -156,10 +156,9 @@ fn status_text(status: &Status) -> String {
 
 /// The part of `flumen topic describe` about a tiered topic.
 pub(super) fn partitions_text(reports: &[Option<TierReport>]) -> String {
-    let (mut table, mut problems) = (
-        sizes_table(&["PARTITION", "LOCAL START", "UPLOADED TO"].map(|title| (title, Align::Right))),
-        String::new(),
-    );
+    let mut table =
+        sizes_table(&["PARTITION", "LOCAL START", "UPLOADED TO"].map(|title| (title, Align::Right)));
+    let mut problems = String::new();
     for (number, report) in
         reports.iter().enumerate().filter_map(|(number, report)| Some((number, report.as_ref()?)))
     {
@@ -179,8 +178,9 @@ pub(super) fn partitions_text(reports: &[Option<TierReport>]) -> String {
 }
 
 pub(super) fn restore(args: &RestoreTopic, servers: &Servers, output: OutputFormat) -> Result<()> {
-    let (from, name, mut client) =
-        (checked(&args.from)?, args.new_name.as_ref().unwrap_or(&args.name), connect(servers, TIMEOUT)?);
+    let from = checked(&args.from)?;
+    let name = args.new_name.as_ref().unwrap_or(&args.name);
+    let mut client = connect(servers, TIMEOUT)?;
     let settings = args.set.iter().map(|pair| (pair.key.clone(), pair.value.clone())).collect();
     if call::<Status>(&mut client, &Operation::Status)?.url.is_none() {
         call::<Status>(&mut client, &Operation::Set(from.clone()))?;

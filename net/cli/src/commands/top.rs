@@ -117,7 +117,8 @@ fn screen(overview: &Overview, height: usize, name_width: usize) -> String {
         ("STATE", Left),
     ]);
     for topic in overview.topics.iter().take((rows / 2).max(rows.saturating_sub(overview.clients.len()))) {
-        let (rate, growth) = (topic.per_second, topic.growth_bytes_per_second);
+        let rate = topic.per_second;
+        let growth = topic.growth_bytes_per_second;
         topics.row([
             console::truncate_str(&topic.name, name_width, "…").into(),
             bytes(rate.bytes_in),

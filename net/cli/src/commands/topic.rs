@@ -412,8 +412,8 @@ fn settings(set: &[(String, String)]) -> Vec<Setting> {
     let none = TopicSettings::default();
     let is_compacted = set.iter().any(|(key, value)| key == CLEANUP_POLICY && includes_compact(value));
     let is_tiered = tiering::is_tiered(set);
-    let (some, others) =
-        (Limits::production(), Limits { segment_bytes: 1, batch_bytes_max: 1, ..Limits::small() });
+    let some = Limits::production();
+    let others = Limits { segment_bytes: 1, batch_bytes_max: 1, ..Limits::small() };
     let defaults = none.effective(&some).into_iter().zip(none.effective(&others));
     let setting = |(one, other): (Effective, Effective)| {
         // Shown as the node reports it: the node may hold values that this version does not accept.
@@ -573,8 +573,8 @@ impl TopicDetails {
         }
         let compaction =
             self.compaction.as_ref().map(|replicas| format!("\n{}", compaction_state::table(replicas)));
-        let (compaction, tiering) =
-            (compaction.unwrap_or_default(), super::tiering::partitions_text(&self.tiering));
+        let compaction = compaction.unwrap_or_default();
+        let tiering = super::tiering::partitions_text(&self.tiering);
         format!(
             "{}  {}\n\n{settings}\n{partitions}{compaction}{tiering}{}",
             self.name,

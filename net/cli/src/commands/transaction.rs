@@ -84,7 +84,8 @@ pub(super) fn run(command: &TransactionCommand, servers: &Servers, output: Outpu
 }
 
 fn list(node_client: &mut NodeClient, only_open: bool) -> Result<List> {
-    let (mut transactions, mut after) = (Vec::<Row>::new(), String::new());
+    let mut transactions = Vec::<Row>::new();
+    let mut after = String::new();
     loop {
         let page = node_client.call_node(&ListTransactionsRequest { after })?.transactions;
         let Some(last) = page.last() else { break };

@@ -143,7 +143,8 @@ fn with_acl_hint(error: Error) -> Error {
 
 /// Saves the password before the cluster learns of it, so that no failure leaves a user with a lost password.
 fn add(node_client: &mut NodeClient, args: &AddUserArgs, folder: &ClientFolder) -> Result<UserChange> {
-    let (name, principal) = (&args.name, principal_of(&args.name));
+    let name = &args.name;
+    let principal = principal_of(&args.name);
     let mut acls = grants::acls(&principal, &args.grants, &args.groups);
     acls.extend(grants::transactional(&principal, &args.transactional_ids));
     acls.iter().try_for_each(Acl::validate)?;
@@ -244,7 +245,8 @@ fn describe(node_client: &mut NodeClient, principal: &str) -> Result<UserDetails
         let filter = AclFilter { principal: Some(principal.to_owned()), ..AclFilter::default() };
         node_client.call_node(&ListAclsRequest { filter }).map(|reply| reply.acls)
     };
-    let (own, shared) = (acls_of(principal)?, acls_of(ANY_PRINCIPAL)?);
+    let own = acls_of(principal)?;
+    let shared = acls_of(ANY_PRINCIPAL)?;
     let mut quotas = node_client.call_node(&ListQuotasRequest {})?.quotas;
     quotas.retain(|quota| matches!(&quota.entity.user, Some(QuotaName::Named(user)) if user == name));
     if user.is_none() && own.is_empty() && quotas.is_empty() {

@@ -91,7 +91,8 @@ impl Producer {
     pub fn send_at(&mut self, records: &[NewRecord], expected: Offset) -> Result<Ticket> {
         self.make_room(records);
         self.last_tag += 1;
-        let (tag, now) = (self.last_tag, self.driver.now());
+        let tag = self.last_tag;
+        let now = self.driver.now();
         borrow_all(records, wall_clock(), |records| {
             self.driver.engine().send_at(records, expected, tag, now)
         })?;

@@ -135,7 +135,8 @@ impl RawConnection {
         servers: &Servers,
         connect: impl Fn(&str) -> Result<RawConnection>,
     ) -> Result<(&str, RawConnection)> {
-        let (mut last, mut refusal) = (None, None);
+        let mut last = None;
+        let mut refusal = None;
         for server in servers.addresses() {
             match connect(server) {
                 Ok(connection) => return Ok((server, connection)),

@@ -97,7 +97,8 @@ impl Acknowledger {
         if self.held.is_empty() {
             self.renewed_at = now;
         }
-        let (partition, offset) = (record.partition, record.offset);
+        let partition = record.partition;
+        let offset = record.offset;
         self.held.push_back((
             Lock { raft_group: *raft_group, partition, offset, end: offset.plus(1) },
             token.as_ref().map(Arc::downgrade),
@@ -249,7 +250,8 @@ impl Acknowledger {
             while let Some((next, _)) = self.held.get(index)
                 && (next.raft_group, next.offset) == (run.raft_group, run.end)
             {
-                (run.end, index) = (next.end, index + 1);
+                run.end = next.end;
+                index = index + 1;
             }
             // Renewals must not pile up while a leader is unreachable.
             let covers = |(retried, _): &(Lock, Verdict)| {

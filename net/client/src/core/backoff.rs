@@ -57,7 +57,8 @@ mod tests {
     #[test]
     fn delays_double_up_to_the_cap_and_keep_at_least_half() {
         let settings = Settings::default();
-        let (mut backoff, mut rng) = (Backoff::new(&settings), Rng::new(1));
+        let mut backoff = Backoff::new(&settings);
+        let mut rng = Rng::new(1);
         for doubling in 0..40 {
             let whole = (settings.backoff_min * (1 << doubling.min(10))).min(settings.backoff_max);
             let wait = backoff.wait(&mut rng);
@@ -70,7 +71,8 @@ mod tests {
     #[test]
     fn the_same_seed_gives_the_same_delays() {
         let waits = |seed| {
-            let (mut backoff, mut rng) = (Backoff::new(&Settings::default()), Rng::new(seed));
+            let mut backoff = Backoff::new(&Settings::default());
+            let mut rng = Rng::new(seed);
             (0..20).map(|_| backoff.wait(&mut rng)).collect::<Vec<_>>()
         };
         assert_eq!(waits(7), waits(7));

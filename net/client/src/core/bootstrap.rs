@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn each_node_is_tried_immediately_before_backoff_starts() {
-        let (mut bootstrap, gone) = (bootstrap(), Error::new(Code::Closed, "gone"));
+        let mut bootstrap = bootstrap();
+        let gone = Error::new(Code::Closed, "gone");
         let now = Moment::default();
         let tries: Vec<bool> = (0..5).map(|_| bootstrap.advance(&gone, now, SECOND)).collect();
         assert_eq!(tries, [true, true, false, false, false]);
@@ -142,7 +143,8 @@ mod tests {
 
     #[test]
     fn advertised_addresses_are_tried_after_the_configured_ones() {
-        let (mut bootstrap, now) = (BootstrapNodes::default(), Moment::default());
+        let mut bootstrap = BootstrapNodes::default();
+        let now = Moment::default();
         bootstrap.set(&["a".to_owned()]);
         let advertised: [Arc<str>; 3] = ["x".into(), "a".into(), "y".into()];
         bootstrap.learn(advertised.iter());
@@ -157,7 +159,8 @@ mod tests {
 
     #[test]
     fn the_failure_is_fatal_only_if_it_is_fatal_for_every_node() {
-        let (mut bootstrap, now) = (bootstrap(), Moment::default());
+        let mut bootstrap = bootstrap();
+        let now = Moment::default();
         let nonsense = Error::new(Code::InvalidRequest, "no node");
         for _ in 0..2 {
             bootstrap.advance(&nonsense, now, SECOND);

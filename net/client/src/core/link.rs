@@ -68,7 +68,9 @@ pub(crate) struct OpenSocket {
 impl OpenSocket {
     /// Restarts the timeouts.
     pub(crate) fn note_activity(&mut self, now: Moment) {
-        (self.last_activity, self.has_lost_leadership, self.silence) = (now, false, Silence::None);
+        self.last_activity = now;
+        self.has_lost_leadership = false;
+        self.silence = Silence::None;
     }
 
     /// Since when the client has been waiting for the node to respond or to read.
@@ -114,7 +116,8 @@ impl OpenSocket {
 
     #[cold]
     pub(crate) fn silence_error(&self, now: Moment) -> Error {
-        let (node, time) = (self.address.as_deref().unwrap_or("the node"), self.last_activity.until(now));
+        let node = self.address.as_deref().unwrap_or("the node");
+        let time = self.last_activity.until(now);
         Error::new(
             Code::Timeout,
             format!("{node} has not responded for {time:.1?}; check the node and the network"),

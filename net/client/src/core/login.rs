@@ -84,7 +84,8 @@ impl Login {
         let lifetime = Duration::from_millis(reply.session_lifetime_ms);
         let renew_after = (lifetime - lifetime / 4).max(RENEWAL_INTERVAL_MIN);
         self.renew_at = (!lifetime.is_zero()).then(|| self.began.plus(renew_after));
-        (self.exchange, self.has_succeeded) = (None, true);
+        self.exchange = None;
+        self.has_succeeded = true;
         Ok(None)
     }
 }
@@ -114,7 +115,8 @@ mod tests {
     }
 
     fn logged_in(security: Security, session_lifetime_ms: u64) -> Login {
-        let (mut login, mut frame) = (Login::new(security, at(10)), BytesMut::new());
+        let mut login = Login::new(security, at(10));
+        let mut frame = BytesMut::new();
         let reply = AuthenticateReply { token: Bytes::new(), is_complete: true, session_lifetime_ms };
         encode_reply::<AuthenticateRequest>(0, &reply, &mut frame);
         login.start().unwrap();

@@ -286,14 +286,17 @@ impl Routes {
     /// Records the start of a refresh. The next one starts no earlier than `next`, or `soon` if a topic is
     /// missing.
     pub(crate) fn refreshing(&mut self, soon: Moment, next: Moment) {
-        (self.stale, self.is_incomplete) = (false, false);
-        (self.incomplete_not_before, self.not_before) = (soon, next);
+        self.stale = false;
+        self.is_incomplete = false;
+        self.incomplete_not_before = soon;
+        self.not_before = next;
     }
 
     /// Records a failed refresh; the next one starts no earlier than `next`.
     pub(crate) fn refresh_failed(&mut self, next: Moment) {
         self.stale = true;
-        (self.incomplete_not_before, self.not_before) = (next, next);
+        self.incomplete_not_before = next;
+        self.not_before = next;
     }
 
     /// Applies the response to a refresh of the `requested` topics. An absent topic is requested again by its
@@ -325,12 +328,14 @@ impl Routes {
             self.former_leaders.extend(before.replaced_by(cached));
             self.leaders.insert(*raft_group, cached);
         }
-        (self.bootstrap_node, self.nodes) = (update.source, update.nodes);
+        self.bootstrap_node = update.source;
+        self.nodes = update.nodes;
     }
 
     /// Applies leader changes. Returns false if nothing changed.
     pub(crate) fn update_leaders(&mut self, leaders: &[Leader]) -> bool {
-        let (mut is_new, leaderless) = (false, self.leaderless.len());
+        let mut is_new = false;
+        let leaderless = self.leaderless.len();
         for leader in leaders {
             if let Some(node) = leader.node.filter(|_| self.leaderless.remove(&leader.group)) {
                 self.named.insert(node);

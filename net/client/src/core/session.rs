@@ -185,7 +185,8 @@ impl Session {
     /// Reports that a socket has connected. Returns false if it cannot be used and must be closed.
     pub fn connected(&mut self, socket: SocketId, now: Moment) -> bool {
         let Some(place) = self.place_of(socket) else { return false };
-        let (id, shard) = (&self.settings.client_id, Some(place.shard));
+        let id = &self.settings.client_id;
+        let shard = Some(place.shard);
         let hello = match self.uses_proxy {
             true => HelloRequest::new(id, shard),
             false => HelloRequest::following(id, shard),
@@ -229,7 +230,8 @@ impl Session {
         if let Some(connection) = &mut live.connection {
             connection.received(bytes);
             live.note_activity(now);
-            (live.received_at, live.has_unread) = (now, true);
+            live.received_at = now;
+            live.has_unread = true;
         }
     }
 
@@ -548,7 +550,8 @@ impl Session {
         let live = self.live_mut(place);
         let connection = live.connection.as_mut().expect("only a connection receives");
         let event = connection.next_event();
-        let (led, gaps) = (connection.take_led(), connection.take_gap_frames());
+        let led = connection.take_led();
+        let gaps = connection.take_gap_frames();
         let is_throttled = std::mem::take(&mut connection.is_throttled);
         for (correlation, body) in connection.take_node_replies() {
             self.reply(place, correlation, body, now);

@@ -213,7 +213,8 @@ impl WorkerEngine {
         }
         leaders.sort_unstable();
         for led in leaders.chunk_by(|one, next| one.0 == next.0) {
-            let (place, raft_groups) = (led[0].0, led.iter().map(|(.., raft_group)| *raft_group));
+            let place = led[0].0;
+            let raft_groups = led.iter().map(|(.., raft_group)| *raft_group);
             let is_returning =
                 self.returning.values().any(|returning| raft_groups.clone().any(|led| led == *returning));
             if !is_returning && self.in_flight.iter().all(|request| request.place != place) {
@@ -289,7 +290,8 @@ impl WorkerEngine {
             self.returning.insert(self.session.call(request, route, OnLoss::Fail, now), raft_group);
         }
         self.acquired.retain(Result::is_err);
-        (self.return_at, self.is_wanted) = (None, false);
+        self.return_at = None;
+        self.is_wanted = false;
     }
 
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {

@@ -60,7 +60,8 @@ pub(crate) struct Reactor<E> {
 
 impl<E: Engines> Reactor<E> {
     pub(super) fn new(client: &Client, engines: E) -> Result<Reactor<E>> {
-        let (resolver, busy_poll) = (client.resolver.clone(), client.busy_poll);
+        let resolver = client.resolver.clone();
+        let busy_poll = client.busy_poll;
         Ok(Reactor {
             resolver,
             busy_poll,
@@ -147,7 +148,8 @@ impl<E: Engines> Reactor<E> {
         mut ready: impl FnMut(&mut E, Moment) -> Option<T>,
     ) -> Option<T> {
         let began = self.catch_up();
-        let (mut now, mut has_read) = (began, false);
+        let mut now = began;
+        let mut has_read = false;
         loop {
             // A miss may request more, and the step that sends the request may complete something.
             let found = ready(&mut self.engines, now).or_else(|| {
@@ -161,7 +163,8 @@ impl<E: Engines> Reactor<E> {
                 self.write(now);
                 return found;
             }
-            let (left, spin) = (now.until(began.plus(wait)), now.until(began.plus(self.busy_poll)));
+            let left = now.until(began.plus(wait));
+            let spin = now.until(began.plus(self.busy_poll));
             let sleep = if left.is_zero() || !spin.is_zero() {
                 Duration::ZERO
             } else {
@@ -171,7 +174,8 @@ impl<E: Engines> Reactor<E> {
                 // On a shared CPU, spinning would starve the threads that the response waits for.
                 std::thread::yield_now();
             }
-            (now, has_read) = (self.turn(sleep), true);
+            now = self.turn(sleep);
+            has_read = true;
         }
     }
 
@@ -242,7 +246,8 @@ impl<E: Engines> Reactor<E> {
         else {
             return false;
         };
-        let (session, id) = (self.engines.engine(token % E::COUNT).session(), SocketId(token / E::COUNT));
+        let session = self.engines.engine(token % E::COUNT).session();
+        let id = SocketId(token / E::COUNT);
         let read = session.room(id).map_or(Ok(0), |buffer| socket.read_within(buffer, wait));
         self.read_at = self.now();
         self.on_read(token, read, self.read_at);
@@ -267,8 +272,8 @@ impl<E: Engines> Reactor<E> {
         while let Some((since, token)) =
             self.sockets.iter().filter_map(|(token, socket)| Some((socket.full_since()?, *token))).min()
         {
-            let (now, timeout) =
-                (self.now(), self.engines.engine(token % E::COUNT).session().settings().request_timeout);
+            let now = self.now();
+            let timeout = self.engines.engine(token % E::COUNT).session().settings().request_timeout;
             match now.until(since.plus(timeout)) {
                 Duration::ZERO => self.fail(token, failed("write to", &ErrorKind::TimedOut.into()), now),
                 left => {
@@ -313,7 +318,8 @@ impl<E: Engines> Reactor<E> {
     }
 
     fn on_event(&mut self, token: u64, now: Moment) {
-        let (session, id) = (self.engines.engine(token % E::COUNT).session(), SocketId(token / E::COUNT));
+        let session = self.engines.engine(token % E::COUNT).session();
+        let id = SocketId(token / E::COUNT);
         if let Some(socket @ Socket::Connected { .. }) = self.sockets.get(&token) {
             let read = session.room(id).map_or(Ok(0), |buffer| socket.read(buffer));
             self.on_read(token, read, now);
@@ -324,11 +330,13 @@ impl<E: Engines> Reactor<E> {
 
     /// Writes the queued bytes, and returns whether the engines must step again.
     fn write(&mut self, now: Moment) -> bool {
-        let (mut failures, mut has_drained) = (Vec::new(), false);
+        let mut failures = Vec::new();
+        let mut has_drained = false;
         for (&token, socket) in &mut self.sockets {
             let session = self.engines.engine(token % E::COUNT).session();
             let Some(out) = session.outgoing(SocketId(token / E::COUNT)) else { continue };
-            let (bytes, interest) = (out.remaining(), socket.interest());
+            let bytes = out.remaining();
+            let interest = socket.interest();
             if bytes > 0
                 && let Err(error) = self.process.check()
             {

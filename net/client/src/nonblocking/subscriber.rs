@@ -162,7 +162,8 @@ impl Subscriber {
             engine.commit(now)
         })?;
         self.commit.supersede();
-        (self.commit.pending, self.commit.of_all) = (pending, pending);
+        self.commit.pending = pending;
+        self.commit.of_all = pending;
         Ok(())
     }
 

@@ -154,7 +154,8 @@ impl<E: AsyncEngine> Shared<E> {
     /// Writes as much as the sockets accept. Returns true if the engine needs another step: a socket has failed, or has
     /// taken a large write.
     fn write(&self, state: &mut State<E>, now: Moment) -> bool {
-        let (mut lost, mut has_drained) = (Vec::new(), false);
+        let mut lost = Vec::new();
+        let mut has_drained = false;
         for (socket, open_socket) in &state.sockets {
             let Some(out) = state.engine.session().outgoing(*socket) else { continue };
             let is_large = out.remaining() >= LARGE_WRITE_BYTES;

@@ -248,7 +248,8 @@ impl Worker {
     }
 
     async fn acknowledge(&self, jobs: &[Job], verdict: Verdict) -> Result<()> {
-        let (places, mut result) = (jobs.iter().map(|job| (job.raft_group, job.record.offset)), Ok(()));
+        let places = jobs.iter().map(|job| (job.raft_group, job.record.offset));
+        let mut result = Ok(());
         for (raft_group, acknowledgements) in coalesce_ranges(places.collect(), verdict) {
             let response = self.call(raft_group, acknowledgements).await;
             result = result.and(response);

@@ -39,7 +39,8 @@ fn no_order_of_pauses_resumes_seeks_and_disconnects_skips_or_repeats_a_record() 
     for seed in 0..30 {
         let mut world = world(SubscriberSettings { credit_bytes: 400, ..named() }, node(2, 200), seed);
         world.faults = NetworkFaults { drop: 5, refuse_connect: 0, dribble: true };
-        let (mut next, mut paused) = ([0; 2], [false; 2]);
+        let mut next = [0; 2];
+        let mut paused = [false; 2];
         world.until(|world| {
             let index = world.rng.roll(2) as usize;
             let number = PartitionNumber(index as u32);

@@ -44,7 +44,8 @@ pub(crate) struct Killer {
 impl Killer {
     pub(crate) fn start(server: &Server) -> Killer {
         let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
-        let (server, stopping) = (server.clone(), stop.clone());
+        let server = server.clone();
+        let stopping = stop.clone();
         let thread = std::thread::spawn(move || {
             while !stopping.load(std::sync::atomic::Ordering::SeqCst) {
                 std::thread::sleep(Duration::from_millis(25));

@@ -166,7 +166,8 @@ impl Node {
             return Ok(false);
         };
         drop(peer.received.split_to(bytes));
-        let (version, features) = (hello.negotiate()?.0, hello.features & self.features);
+        let version = hello.negotiate()?.0;
+        let features = hello.features & self.features;
         let shard = hello.shard_wanted.filter(|shard| shard.0 < self.shards).unwrap_or(ShardId(0));
         peer.shard = Some(shard.0);
         let reply = HelloReply {
@@ -249,7 +250,8 @@ impl Node {
                 if (request.offset < group.log_start && !group.is_queue) || request.offset > group.next {
                     return Err(Error::new(Code::OffsetOutOfRange, "it is not there"));
                 }
-                let (high_watermark, log_start) = (group.next, group.log_start);
+                let high_watermark = group.next;
+                let log_start = group.log_start;
                 let one = (request.group, request.offset, i64::from(request.credit_bytes));
                 assert!(peer.subscriptions.insert(request.handle, one).is_none(), "a handle is used once");
                 reply!(

@@ -345,7 +345,8 @@ fn a_flush_waits_for_what_was_sent_before_and_for_nothing_else() {
     let mut world = world(settings, Node::new(1).with_topic("t", 1), 1);
     send(&mut world, "t", 0, 0);
     world.engine.flush(100);
-    let (mut settled, mut flushed) = (Vec::new(), false);
+    let mut settled = Vec::new();
+    let mut flushed = false;
     let mut later = 1;
     world.until(|world| {
         send(world, "t", 0, later);
@@ -431,7 +432,8 @@ fn random_run(seed: u64, permanent: bool, delivery_timeout: Duration) {
         ..Settings::default()
     };
     let mut node = Node::new(1 + dice.roll(3) as u16).with_topic("t", partitions as u32);
-    let (mut faults, refusals) = (Rng(seed ^ 1), dice.roll(300));
+    let mut faults = Rng(seed ^ 1);
+    let refusals = dice.roll(300);
     node.fault = Box::new(move |_| {
         if faults.roll(1000) >= refusals {
             return None;
@@ -448,7 +450,8 @@ fn random_run(seed: u64, permanent: bool, delivery_timeout: Duration) {
         NetworkFaults { drop: dice.roll(100), refuse_connect: dice.roll(300), dribble: dice.roll(2) == 1 };
     let total = 150;
     let moves = [3, 100][dice.roll(2) as usize];
-    let (mut sent, mut results) = (0, Results::new());
+    let mut sent = 0;
+    let mut results = Results::new();
     world.until(|world| {
         for _ in 0..dice.roll(8) {
             if sent < total {

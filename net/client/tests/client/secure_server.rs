@@ -56,7 +56,8 @@ impl SecureServer {
         node.features |= FEATURE_SECURITY;
         let now = UnixMillis(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
         let authority = Authority::generate(now).unwrap();
-        let (ca, issued) = (authority.certificate_pem().to_string(), authority.node(&[name], now).unwrap());
+        let ca = authority.certificate_pem().to_string();
+        let issued = authority.node(&[name], now).unwrap();
         let pem = |text: &str| Pem { name: "test.pem".to_owned(), bytes: text.into() };
         let tls = NodeTls::new(&pem(&ca), &pem(&issued.certificate), &pem(&issued.key), now).unwrap();
         SecureServer::listen(ca, tls.server_config(), Arc::new(Mutex::new(node)))
@@ -107,8 +108,8 @@ impl SecureServer {
             return stream.read_to_end(&mut Vec::new()).map(drop);
         }
         stream.set_read_timeout(Some(Duration::from_millis(1)))?;
-        let (mut tls, mut session) =
-            (ServerConnection::new(self.config.clone()).unwrap(), Session::default());
+        let mut tls = ServerConnection::new(self.config.clone()).unwrap();
+        let mut session = Session::default();
         tls.set_buffer_limit(None);
         let mut is_open = true;
         loop {
@@ -164,7 +165,8 @@ impl SecureServer {
     }
 
     fn log_in(&self, request: &AuthenticateRequest) -> flumen_model::Result<AuthenticateReply> {
-        let (mut listener, token) = (self.listener(), String::from_utf8_lossy(&request.token));
+        let mut listener = self.listener();
+        let token = String::from_utf8_lossy(&request.token);
         // SCRAM succeeds without the server's proof, as it would at an impostor.
         if !request.mechanism.starts_with("SCRAM") && !token.contains(&listener.secret) {
             return Err(Error::new(Code::AuthenticationFailed, "wrong user or password"));

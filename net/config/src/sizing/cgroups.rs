@@ -35,7 +35,8 @@ fn directories(root: &Root) -> Vec<PathBuf> {
     let groups = root.text("/proc/self/cgroup").unwrap_or_default();
     let mut all = Vec::new();
     for mount in Mount::all(root) {
-        let (kind, point) = (mount.filesystem.as_str(), &mount.point);
+        let kind = mount.filesystem.as_str();
+        let point = &mount.point;
         let is_of_mount = |controllers: &str| match kind {
             "cgroup2" => controllers.is_empty(),
             _ => controllers.split(',').any(|one| mount.has(one)),
@@ -146,7 +147,8 @@ mod tests {
         };
         // The mount is the container's cgroup, its parent, or an unrelated one such as a sidecar's.
         for (top, group) in [("/docker/1f", ""), ("/docker", "/1f"), ("/kubepods/other", "")] {
-            let (mount, [quota, period]) = (mount(top), quota(group));
+            let mount = mount(top);
+            let [quota, period] = quota(group);
             let files = [
                 ("proc/self/mountinfo", mount.as_str()),
                 ("proc/self/cgroup", "1:cpu:/docker/1f"),

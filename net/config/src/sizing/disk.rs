@@ -92,7 +92,8 @@ impl SpaceRequirement<'_> {
     }
 
     fn message(&self) -> String {
-        let (limits, Space { free, total }) = (&self.config.limits, self.space);
+        let limits = &self.config.limits;
+        let Space { free, total } = self.space;
         // The setting that could be lowered, and by how much: a journal has a minimum size, and an existing
         // one cannot be resized.
         let journals = match (self.is_new, limits.journal_bytes > JOURNAL_BYTES_MIN) {

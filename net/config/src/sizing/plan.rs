@@ -73,7 +73,8 @@ impl Plan {
 
 /// The warning for a node that has fewer shards than it is configured for, or none on most cores.
 fn unused_capacity(config: &Config, resources: &Resources, shards: u16) -> Option<String> {
-    let (cores, has) = (cores(config, resources), counted(shards.into(), "shard"));
+    let cores = cores(config, resources);
+    let has = counted(shards.into(), "shard");
     match config.shards {
         Some(wanted) if wanted > shards && config.is_set("shards") => {
             Some(format!("shards is {wanted}, but the node has {has}; stop it and run `flumen expand` with the same configuration"))

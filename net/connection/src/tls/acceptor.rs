@@ -34,7 +34,8 @@ impl<B: IoBackend> TlsAcceptor<B> {
     /// `timeout` applies to the wait for a turn, and again to the handshake. With one deadline for both, an overloaded
     /// node would spend its time on handshakes that are about to expire.
     pub fn new(backend: B, tls: Arc<NodeTls>, timeout: Duration) -> TlsAcceptor<B> {
-        let (limit, steps) = (HandshakeLimit::new(), Semaphore::new(STEPS_MAX));
+        let limit = HandshakeLimit::new();
+        let steps = Semaphore::new(STEPS_MAX);
         TlsAcceptor { backend, tls, timeout, limit, steps, log: LogLimit::default() }
     }
 
@@ -50,7 +51,8 @@ impl<B: IoBackend> TlsAcceptor<B> {
             Ok(session) => return Some(Link::encrypted(&self.backend, socket, session)),
             Err(failure) => failure,
         };
-        let (peer, error) = (socket.peer_addr(), &failure.error);
+        let peer = socket.peer_addr();
+        let error = &failure.error;
         on_failure(peer, error);
         if let Some(suppressed) = self.log.admit(self.backend.now(), peer.ip(), &error.message) {
             let suppressed = (suppressed > 0).then_some(suppressed);

@@ -59,7 +59,8 @@ impl Turn<'_> {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        (self.permits, self.of_address) = (None, None);
+        self.permits = None;
+        self.of_address = None;
         let mut addresses = self.limit.addresses.borrow_mut();
         if addresses.get(&self.address).is_some_and(|semaphore| !semaphore.is_shared()) {
             addresses.remove(&self.address);

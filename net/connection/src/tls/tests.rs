@@ -88,7 +88,8 @@ async fn connected(
     certificates: &Certificates,
     config: Arc<ClientConfig>,
 ) -> (MemLink, MemLink) {
-    let ((client, server), acceptor) = (sockets(backend, 0).await, certificates.acceptor(backend));
+    let (client, server) = sockets(backend, 0).await;
+    let acceptor = certificates.acceptor(backend);
     let (client, server) = join2(connect_tls(backend, client, config), accept(&acceptor, server)).await;
     (client.unwrap(), server.unwrap())
 }
@@ -100,7 +101,8 @@ async fn send(stream: &impl Stream, bytes: impl Into<Bytes>) {
 
 /// Reads `bytes` bytes, or until the stream ends, at most `step` at a time.
 async fn receive(stream: &impl Stream, bytes: usize, step: usize) -> (Vec<u8>, std::io::Result<Read>) {
-    let (mut all, mut last) = (Vec::new(), Ok(Read::Bytes(0)));
+    let mut all = Vec::new();
+    let mut last = Ok(Read::Bytes(0));
     while all.len() < bytes && matches!(last, Ok(Read::Bytes(_))) {
         let buf;
         let capacity = step.min(bytes - all.len());

@@ -124,7 +124,8 @@ impl TlsEngine for Unbuffered {
             ));
         }
         let missing = |record: &[u8]| record_bytes(record) - record.len();
-        let (mut fed, mut joined) = (record_bytes(ciphertext), Vec::new());
+        let mut fed = record_bytes(ciphertext);
+        let mut joined = Vec::new();
         if !self.held.is_empty() || fed > ciphertext.len() {
             let wanted = missing(&self.held[self.seen..]);
             fed = wanted.min(ciphertext.len());
@@ -154,7 +155,8 @@ impl TlsEngine for Unbuffered {
         if !self.output.is_empty() {
             return Ok(self.take_output());
         }
-        let (mut out, mut at) = (BytesMut::from(std::mem::take(&mut self.sent)), 0);
+        let mut out = BytesMut::from(std::mem::take(&mut self.sent));
+        let mut at = 0;
         let expected = slices
             .iter()
             .try_fold(0, |sum, slice| Some(sum + slice.len()).filter(|sum| *sum < ENCRYPT_BYTES_MAX));

@@ -48,7 +48,9 @@ pub(super) struct Drives<'a> {
 
 impl<'a> Drives<'a> {
     pub(super) fn new(reports: &'a DriveReports) -> Drives<'a> {
-        let (mut all, mut by_directory, mut by_shard) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        let mut all = Vec::new();
+        let mut by_directory = BTreeMap::new();
+        let mut by_shard = BTreeMap::new();
         for (&shard, report) in reports {
             let index = by_directory.entry((shard.0, &report.directory)).or_insert_with(|| {
                 all.push(Drive { shard, report, free: report.free_bytes.into(), incoming: 0 });

@@ -94,7 +94,9 @@ impl Balancer<'_, '_> {
     /// The index of the replica that would move and the resulting placement; `None` if the move is not
     /// allowed.
     fn shifted(&self, part: usize, from: usize, to: usize) -> Option<(usize, Places)> {
-        let (layout, from, to) = (&*self.layout, self.bins[from].place, self.bins[to].place);
+        let layout = &*self.layout;
+        let from = self.bins[from].place;
+        let to = self.bins[to].place;
         let part = &layout.parts[part];
         let mut places = part.weight.map(|_| part.places.clone())?;
         let index = |node| part.places.iter().position(|(other, _)| *other == node);
@@ -134,7 +136,8 @@ impl Balancer<'_, '_> {
         shifts: impl Fn(&mut Self, usize, usize) -> bool,
         pause: &impl AsyncFn(),
     ) -> bool {
-        let (mut exhausted, mut has_shifted) = (BTreeSet::new(), false);
+        let mut exhausted = BTreeSet::new();
+        let mut has_shifted = false;
         loop {
             pause().await;
             let mut order: Vec<(i64, usize)> = self.bins.iter().map(&height).zip(0..).collect();
@@ -157,13 +160,16 @@ impl Balancer<'_, '_> {
 
     /// Moves the partition that needs the least copying and best evens out cores, shard numbers, load and its topic.
     fn move_one(&mut self, from: usize, to: usize) -> bool {
-        let (high, low, layout) = (&self.bins[from], &self.bins[to], &*self.layout);
+        let high = &self.bins[from];
+        let low = &self.bins[to];
+        let layout = &*self.layout;
         let fitting = (high.load - low.load) / (high.parts.len() - low.parts.len()) as i64;
         let grain = high.load.max(LOAD_MIN) / high.parts.len() as i64 / 2 + 1;
         let counted =
             |count: Count| if self.level == Level::Leaders { count.leaders } else { count.replicas };
         let rank = |&number: &usize| {
-            let (part, (at, places)) = (&layout.parts[number], self.shifted(number, from, to)?);
+            let part = &layout.parts[number];
+            let (at, places) = self.shifted(number, from, to)?;
             let (old, new) = (part.places[at], places[at]);
             let copies = part.copies(&places) as i64 - part.copies(&part.places) as i64;
             let core = counted(layout.by_core.of(new)) - counted(layout.by_core.of(old));
@@ -209,7 +215,8 @@ impl Balancer<'_, '_> {
             let parts = self.bins[from].parts.iter().filter(|part| self.shifted(**part, from, to).is_some());
             parts.map(|part| (self.load_of(*part), Some(*part))).collect::<Vec<_>>()
         };
-        let (gap, mut quiet) = (self.bins[from].load - self.bins[to].load, movable(to, from));
+        let gap = self.bins[from].load - self.bins[to].load;
+        let mut quiet = movable(to, from);
         quiet.extend((self.bins[from].parts.len() > self.bins[to].parts.len()).then_some((0, None)));
         quiet.sort_unstable();
         let pairs = movable(from, to).into_iter().flat_map(|(load, busy)| {

@@ -109,7 +109,8 @@ impl Layout<'_> {
     fn favor_leader_racks(&self, part: &PlannedPartition<'_>, places: &mut Places) {
         for at in 0..places.len() {
             let crowd = |node| self.in_same_rack(places, at, self.node(node));
-            let (old, rank) = (places[at], self.rack_rank(part, places[at].0));
+            let old = places[at];
+            let rank = self.rack_rank(part, places[at].0);
             if rank > 0
                 && let Some(new) = self.best_place(part, places, at)
                 && self.input.is_eligible(self.node(new.0))
@@ -134,7 +135,8 @@ impl Layout<'_> {
         };
         let mut free: Vec<&Node> = self.view.nodes().iter().filter(is_free).collect();
         free.sort_by_cached_key(|node| {
-            let (all, own) = (self.by_node.of(node.id), self.by_topic.of((part.topic, node.id)));
+            let all = self.by_node.of(node.id);
+            let own = self.by_topic.of((part.topic, node.id));
             (
                 !self.input.is_eligible(node),
                 part.partition.is_single && self.policy.is_in_maintenance(node.id),

@@ -28,7 +28,8 @@ impl<'a> Budget<'a> {
 
     /// Whether a reassignment may start. The first one to a node always may, however large.
     pub(super) fn admits(&self, from: &[ShardAddress], to: &[ShardAddress], bytes: u64) -> bool {
-        let (is_repair, each) = (self.view.is_any_offline(from), bytes_each(from, to, bytes));
+        let is_repair = self.view.is_any_offline(from);
+        let each = bytes_each(from, to, bytes);
         let mut reserved = receivers(from, to).filter_map(|node| self.reserved.get(&(node, is_repair)));
         reserved.all(|(reassignments, reserved)| {
             *reassignments < REASSIGNMENTS_MAX && reserved + each <= self.bytes_max
@@ -36,10 +37,12 @@ impl<'a> Budget<'a> {
     }
 
     pub(super) fn reserve(&mut self, from: &[ShardAddress], to: &[ShardAddress], bytes: u64) {
-        let (is_repair, each) = (self.view.is_any_offline(from), bytes_each(from, to, bytes));
+        let is_repair = self.view.is_any_offline(from);
+        let each = bytes_each(from, to, bytes);
         for node in receivers(from, to) {
             let (reassignments, reserved) = self.reserved.entry((node, is_repair)).or_default();
-            (*reassignments, *reserved) = (*reassignments + 1, *reserved + each);
+            *reassignments = *reassignments + 1;
+            *reserved = *reserved + each;
         }
     }
 }
@@ -55,7 +58,8 @@ mod tests {
 
     #[test]
     fn each_node_admits_one_reassignment_of_any_size_and_more_within_its_budget() {
-        let (view, on) = (MetadataView::default(), |node| [(NodeId(node), ShardId(0))]);
+        let view = MetadataView::default();
+        let on = |node| [(NodeId(node), ShardId(0))];
         let mut budget = Budget::new(&view, 100);
         assert!(budget.admits(&on(1), &on(2), 1_000));
         budget.reserve(&on(1), &on(2), 60);

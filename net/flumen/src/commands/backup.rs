@@ -137,7 +137,8 @@ impl RemoteSource {
 
 /// Fetches the pieces that follow the first one.
 fn join_pieces(connection: &mut RawConnection, request: &CopyRequest, first: CopyReply) -> Result<CopyReply> {
-    let (mut joined, mut reply) = (BytesMut::new(), first);
+    let mut joined = BytesMut::new();
+    let mut reply = first;
     loop {
         joined.extend_from_slice(&reply.piece);
         if joined.len() as u64 >= reply.bytes {
@@ -170,7 +171,8 @@ impl BackupSource for RemoteSource {
     }
 
     async fn records(&mut self, raft_group: RaftGroupId, (from, to): (Offset, Offset)) -> Result<Records> {
-        let (began, copy) = (self.wait_until_due(), self.fetch(raft_group, Some(from), to)?);
+        let began = self.wait_until_due();
+        let copy = self.fetch(raft_group, Some(from), to)?;
         Ok(self.count(began, from, copy))
     }
 
@@ -231,7 +233,8 @@ impl BackupSource for RemoteSource {
 
 /// `flumen backup`
 pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
-    let (began, hello) = (Instant::now(), NodeClient::connect(servers)?.hello().clone());
+    let began = Instant::now();
+    let hello = NodeClient::connect(servers)?.hello().clone();
     let mut remote = RemoteSource {
         servers: servers.clone(),
         hello,

@@ -350,9 +350,11 @@ pub(crate) fn repair(args: &RepairArgs, output: OutputFormat) -> Result<Exit> {
     logging::start_default()?;
     let mut repaired = RepairResult { directory: path.to_path_buf(), ..RepairResult::default() };
     let result = args.accept_loss.iter().try_for_each(|lost| {
-        let (name, partition) = (format!("{}/{}", lost.topic, lost.partition), lost.partition.0);
+        let name = format!("{}/{}", lost.topic, lost.partition);
+        let partition = lost.partition.0;
         let machine = machine::for_tool(false)?;
-        let (topic, limits) = (lost.topic.clone(), Limits::production());
+        let topic = lost.topic.clone();
+        let limits = Limits::production();
         let outcome = flumen_real_node::accept_loss(machine, path.clone(), limits, topic, lost.partition)
             .inspect_err(|_| note(&format!("failed to repair {name}")))?;
         repaired.accepted.push(name);

@@ -76,7 +76,8 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
     StallNotes::ExceptUnreachable.enable();
     let stop = stop_on_signals()?;
     let mut node_client = NodeClient::connect(servers)?;
-    let (topics, mut bounds) = (node_client.matching(&args.topics, args.regex)?, Bounds::default());
+    let topics = node_client.matching(&args.topics, args.regex)?;
+    let mut bounds = Bounds::default();
     let committed = match (&args.group, &args.subscription) {
         (Some(name), _) => groups::committed_offsets(&mut node_client, name)?.unwrap_or_default(),
         (None, Some(name)) => groups::committed_offsets_or_new(&mut node_client, name)?,

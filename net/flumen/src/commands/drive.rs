@@ -29,7 +29,8 @@ pub(super) fn run(command: &DriveCommand, output: OutputFormat) -> Result<()> {
         // The formatting would create it readable for all users. It reports a failure itself.
         let _ = start::create_directory(directory, true);
     }
-    let (data, limits) = (config.data.clone(), sizing::limits(&config, machine::read_superblock)?);
+    let data = config.data.clone();
+    let limits = sizing::limits(&config, machine::read_superblock)?;
     let machine = machine::for_tool(false)?;
     let shards = match command {
         DriveCommand::Replace { accept_loss, .. } => flumen_real_node::replace_drive(
@@ -47,7 +48,8 @@ pub(super) fn run(command: &DriveCommand, output: OutputFormat) -> Result<()> {
     if matches!(command, DriveCommand::Replace { accept_loss: false, .. }) {
         note("note: keep the old drive, and replace no other, until `flumen cluster check` passes");
     }
-    let (directory, count) = (directory.display().to_string(), units::counted(shards.len() as u64, "shard"));
+    let directory = directory.display().to_string();
+    let count = units::counted(shards.len() as u64, "shard");
     let result =
         json!({ "directory": directory, "shards": Vec::from_iter(shards.iter().map(|shard| shard.0)) });
     output.print(&result, |_| format!("{directory} {state} {count}. Start the node; it {next}.\n"));

@@ -29,8 +29,9 @@ pub(crate) fn run(args: &ConfigArgs, output: OutputFormat) -> Result<()> {
     let config = LoadedConfig::read(args.config.as_deref(), &args.overrides())?.config;
     require_owner(&config.data)?;
     start::prepare_other_drives(&config)?.iter().for_each(|warning| note(warning));
-    let (data, shards, limits) =
-        (config.data.clone(), config.shards, sizing::limits(&config, machine::read_superblock)?);
+    let data = config.data.clone();
+    let shards = config.shards;
+    let limits = sizing::limits(&config, machine::read_superblock)?;
     let Expansion { added, superblock } = flumen_real_node::expand(
         machine::for_tool(false)?,
         data,

@@ -149,7 +149,8 @@ fn queue_stats(node_client: &mut NodeClient, topic: &TopicMetadata, now: UnixMil
         }
     };
     let error = found.iter().enumerate().find_map(|(number, queue)| {
-        let (name, code) = (&topic.name, queue.error?);
+        let name = &topic.name;
+        let code = queue.error?;
         let message = format!(
             "failed to count the records of {name}/{number} ({code:?}); try again, or see `flumen \
              cluster status`"
@@ -200,7 +201,8 @@ fn table(stats: &QueueStatsList) -> String {
             });
         let counts = [queue.ready, queue.acquired, queue.waiting, queue.dead, queue.blocked, queue.scheduled];
         let [ready, acquired, waiting, dead, blocked, scheduled] = counts.map(units::count).map(known);
-        let (name, oldest) = (queue.name.clone(), known(oldest.unwrap_or_default()));
+        let name = queue.name.clone();
+        let oldest = known(oldest.unwrap_or_default());
         if holds_jobs {
             table.row([name, ready, acquired, waiting, dead, blocked, scheduled, oldest]);
         } else {
@@ -242,7 +244,8 @@ fn purge(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Resu
         );
         return Err(Error::new(Code::NotReady, message));
     }
-    let (mut records, mut gaps) = (0, flumen_admin::groups::offset_gaps(node_client, &states)?);
+    let mut records = 0;
+    let mut gaps = flumen_admin::groups::offset_gaps(node_client, &states)?;
     for (number, partition) in topic.partitions.iter().enumerate() {
         let Some(state) = states.get(&partition.group) else { continue };
         // The high watermark can be in the middle of a transaction.

@@ -20,8 +20,8 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let (Target { previous, module, .. }, mut line) =
-            (Target::of_module(event.metadata().target()), String::new());
+        let Target { previous, module, .. } = Target::of_module(event.metadata().target());
+        let mut line = String::new();
         Format::default().with_ansi(writer.has_ansi_escapes()).format_event(
             context,
             Writer::new(&mut line),

@@ -129,7 +129,8 @@ impl<'a> Publisher<'a> {
         mut report_progress: impl FnMut(f64),
     ) -> Result<(u64, Duration)> {
         let began = Instant::now();
-        let (mut bytes, mut finished) = (0, self.sent);
+        let mut bytes = 0;
+        let mut finished = self.sent;
         loop {
             let number = self.sent + 1;
             let line = self.source.line(number - 1);

@@ -124,7 +124,8 @@ impl ReadJob<'_> {
         let mut subscriber =
             Client::new(&self.server.to_string(), settings()).subscriber(SubscriberSettings::default())?;
         subscriber.add_topic(self.topic);
-        let (mut last, mut lines_then) = (Instant::now(), 0);
+        let mut last = Instant::now();
+        let mut lines_then = 0;
         loop {
             match subscriber.next(Some(POLL_TIMEOUT))? {
                 Some(record) => {

@@ -213,14 +213,16 @@ impl Report {
 
     /// Commands to try next. `keeps_running` says whether the node keeps running.
     pub(crate) fn next(&self, console: Option<std::net::SocketAddr>) -> String {
-        let (keeps_running, http) = (console.is_some(), console.unwrap_or(super::node::HTTP));
+        let keeps_running = console.is_some();
+        let http = console.unwrap_or(super::node::HTTP);
         let usual = format!("127.0.0.1:{}", flumen_config::NATIVE_PORT);
         let server = if self.server == usual || !keeps_running {
             String::new()
         } else {
             format!(" --server {}", self.server)
         };
-        let (topic, data) = (&self.topic, shell_word(&self.data));
+        let topic = &self.topic;
+        let data = shell_word(&self.data);
         let mut text = String::from("\nTry next");
         text.push_str(if keeps_running { ", in another terminal:\n" } else { ":\n" });
         if !keeps_running {

@@ -200,7 +200,8 @@ mod tests {
             fs::write(&path, "line\n".repeat(lines)).unwrap();
             path.display().to_string()
         };
-        let (short, long) = (write("short", 3), write("long", 30));
+        let short = write("short", 3);
+        let long = write("long", 30);
         assert_eq!(Source::of_machine(&["/none", &short, &long], &[]).unwrap().name, long);
         let kernel = Source::of_machine(&["/none", &short], &["/none", &short, &long]).unwrap();
         assert_eq!((kernel.name, kernel.lines.len()), (format!("{short}, {long}"), 33));

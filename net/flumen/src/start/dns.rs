@@ -26,7 +26,8 @@ pub(super) struct Resolver {
 
 impl Resolver {
     pub(super) fn start() -> std::io::Result<Arc<Resolver>> {
-        let (cache, (more, wake)) = (Cache::default(), channel());
+        let cache = Cache::default();
+        let (more, wake) = channel();
         let thread_cache = cache.clone();
         std::thread::Builder::new()
             .name("names".to_owned())

@@ -114,7 +114,8 @@ impl Progress {
 
     /// Reports the progress if a report is due.
     pub(super) fn show(&mut self, work: &StartupWork) {
-        let (now, stage) = (Instant::now(), work.stage());
+        let now = Instant::now();
+        let stage = work.stage();
         let is_time = now >= self.next;
         match &mut self.sink {
             Sink::Systemd { notified, bytes_moved } => {

@@ -109,7 +109,8 @@ fn committed_kafka_topic_changes_are_logged_with_their_client() {
         assert_eq!(delete(stream, topic().with_name(None).with_topic_id(id)).signum(), expected);
     }
 
-    let (peer, events) = (stream.local_addr().unwrap().to_string(), events(node));
+    let peer = stream.local_addr().unwrap().to_string();
+    let events = events(node);
     let expected = json!([
         ["created topic", "orders", 2, "retention.ms=1000"],
         ["altered topic settings", "orders", null, "retention.ms=2000"],

@@ -88,7 +88,8 @@ fn a_killed_backup_leaves_the_previous_one_and_a_backup_under_load_has_all_acked
         drop(killed);
         assert_checks(&copy, "of an interrupted backup");
     }
-    let (acked, is_over) = (all(&node), AtomicBool::new(false));
+    let acked = all(&node);
+    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for round in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
@@ -134,7 +135,8 @@ fn a_cluster_backup_includes_other_nodes_partitions_and_restores_as_a_standalone
         command.args(["--set", "auto_balance=false"]).args(more);
         Node::try_run(command, &data).unwrap()
     };
-    let (peer, copy) = (free(), directory.path().join("copy"));
+    let peer = free();
+    let copy = directory.path().join("copy");
     let (first, second) = (start("1", &["--peer", &peer]), start("2", &["--peer", &free(), "--join", &peer]));
     first.ok(&["topic", "create", "t"]);
     first.produce(&["t"], &wide(1, 1000));
@@ -142,7 +144,8 @@ fn a_cluster_backup_includes_other_nodes_partitions_and_restores_as_a_standalone
     first.ok(&["cluster", "move", "t/0", "--to", "2", "--shrink"]);
     first.produce(&["t"], &wide(1, 1000));
     assert_eq!(back_up(&first, &copy), 1000);
-    let (wanted, (_elsewhere, unrelated)) = (all(&first), node());
+    let wanted = all(&first);
+    let (_elsewhere, unrelated) = node();
     drop((first, second));
     for taken in [&copy, &directory.path().join("1")] {
         assert_output(&unrelated.run(&["backup", taken.to_str().unwrap()]), 64, "use an empty directory");
@@ -223,12 +226,14 @@ fn journal_sizes(data: &Path) -> (u64, u64) {
 #[test]
 fn a_small_backup_is_small_and_its_node_gets_the_original_journal_size() {
     let directory = tempfile::tempdir().unwrap();
-    let (data, copy) = (directory.path().join("data"), directory.path().join("copy"));
+    let data = directory.path().join("data");
+    let copy = directory.path().join("copy");
     let node = Node::start(&data);
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t"], "one\n");
     back_up(&node, &copy);
-    let (original, (len, used)) = (journal_sizes(&data).0, journal_sizes(&copy));
+    let original = journal_sizes(&data).0;
+    let (len, used) = journal_sizes(&copy);
     assert!(len <= original / 4 && used < 2 << 20, "{len} bytes long, {used} used, of {original}");
     node.produce(&["t"], "two\n");
     back_up(&node, &copy);

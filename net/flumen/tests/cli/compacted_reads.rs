@@ -52,7 +52,8 @@ fn consume_crosses_gaps_without_notes_and_reports_only_trimmed_offsets() {
 fn last_counts_records_and_null_marks_tombstones() {
     let (_directory, node) = compacted_node();
     for count in 0..=REMAINING.len() + 1 {
-        let (last, expected) = (count.to_string(), &REMAINING[REMAINING.len().saturating_sub(count)..]);
+        let last = count.to_string();
+        let expected = &REMAINING[REMAINING.len().saturating_sub(count)..];
         assert_eq!(consumed(&node, &["--last", &last]), expected);
         assert_eq!(consumed(&node, &["--last", &last, "--per-partition"]), expected);
     }

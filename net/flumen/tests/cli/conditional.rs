@@ -86,13 +86,16 @@ fn two_writers_that_race_through_kills_know_the_one_winner_of_each_offset() {
         "durability=replicated-memory",
     ]);
     let servers = [1, 2, 3].map(|id| cluster.addresses(id).native.clone()).join(",");
-    let (is_over, losses) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let is_over = Arc::new(AtomicBool::new(false));
+    let losses = Arc::new(AtomicU64::new(0));
     let writers = ["a", "b"].map(|name| {
         let client = Client::with_bootstrap_servers(servers.parse().unwrap(), Settings::default());
-        let (is_over, losses) = (is_over.clone(), losses.clone());
+        let is_over = is_over.clone();
+        let losses = losses.clone();
         std::thread::spawn(move || {
-            let (mut producer, mut end, mut won) =
-                (client.producer(Default::default()).unwrap(), Offset(0), Vec::new());
+            let mut producer = client.producer(Default::default()).unwrap();
+            let mut end = Offset(0);
+            let mut won = Vec::new();
             while !is_over.load(Relaxed) {
                 match producer.append_at(&[record(name)], end) {
                     Ok(stored) => {

@@ -27,7 +27,8 @@ fn lines(from: u64, to: u64) -> String {
 
 /// Sends SIGTERM, waits briefly for the exit, and returns standard error.
 fn terminate(reading: &mut ChildGuard) -> String {
-    let (began, notes) = (Instant::now(), collect(reading.0.stderr.take().unwrap()));
+    let began = Instant::now();
+    let notes = collect(reading.0.stderr.take().unwrap());
     send_signal(reading.0.id(), "TERM");
     while reading.0.try_wait().unwrap().is_none() {
         assert!(began.elapsed() < Duration::from_secs(15), "the consumer does not exit");
@@ -148,10 +149,12 @@ fn consuming_to_the_end_finishes_when_the_rest_of_a_queue_is_deleted_first() {
     let mut output = reading.0.stdout.take().unwrap();
     output.read_exact(&mut [0]).unwrap();
     node.ok(&["topic", "trim", "jobs", "--partition", "0", "--before", "400"]);
-    let (printed, messages) = (collect(output), collect(reading.0.stderr.take().unwrap()));
+    let printed = collect(output);
+    let messages = collect(reading.0.stderr.take().unwrap());
     until("the consumer exits", || reading.0.try_wait().unwrap().is_some());
     assert!(reading.0.wait().unwrap().success());
-    let (count, messages) = (printed.join().unwrap().lines().count(), messages.join().unwrap());
+    let count = printed.join().unwrap().lines().count();
+    let messages = messages.join().unwrap();
     assert!(
         messages.contains(&format!("jobs/0: offsets {count} to 399 are gone")),
         "{count} came: {messages}"

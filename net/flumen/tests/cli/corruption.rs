@@ -156,9 +156,11 @@ const KIND_DIRECTORY: u8 = 9;
 fn batches_of(file: &Path) -> Vec<JournalBatch> {
     let bytes = std::fs::read(file).unwrap();
     let first = number(&bytes, 56, 8);
-    let (mut found, mut at) = (Vec::new(), FILE_HEADER_BYTES);
+    let mut found = Vec::new();
+    let mut at = FILE_HEADER_BYTES;
     while at + FRAME_HEADER_BYTES <= bytes.len() && number(&bytes, at + 8, 8) == first + at as u64 {
-        let (kind, payload) = (bytes[at + 7], number(&bytes, at + 24, 4) as usize);
+        let kind = bytes[at + 7];
+        let payload = number(&bytes, at + 24, 4) as usize;
         let end = at + FRAME_HEADER_BYTES + payload;
         if kind == KIND_BATCH {
             found.push(JournalBatch {
@@ -185,7 +187,8 @@ fn batches_in_journals(data: &Path, group: u64) -> Vec<JournalBatch> {
 
 /// The matching files under a directory, sorted by name.
 fn files_below(directory: &Path, wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
-    let (mut found, mut folders) = (Vec::new(), vec![directory.to_path_buf()]);
+    let mut found = Vec::new();
+    let mut folders = vec![directory.to_path_buf()];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
@@ -218,7 +221,8 @@ fn a_corrupt_journal_is_reported_its_partition_is_served_up_to_it_and_a_repair_d
         let batches = batches_in_journals(&data, group_of(&data, hit.into()));
         assert_eq!(batches.len() as u64, RECORDS, "every record is in the journal");
         let batch = &batches[rng.below(RECORDS - 1) as usize];
-        let (lost, rest) = (batch.offset, batch.offset + 1..RECORDS);
+        let lost = batch.offset;
+        let rest = batch.offset + 1..RECORDS;
         flip_a_bit(&batch.file, batch.bytes.start + rng.below(batch.bytes.end - batch.bytes.start), &mut rng);
 
         let report = assert_named(&data, &batch.file, batch.write..batch.bytes.end);
@@ -410,7 +414,8 @@ fn a_corrupt_segment_is_reported_and_served_up_to_the_corruption_and_a_repair_di
 #[test]
 fn a_backup_reports_a_corrupt_partition_copies_all_others_and_has_no_offset_beyond_its_records() {
     let directory = tempfile::tempdir().unwrap();
-    let (data, copy) = (stored_node(directory.path()), directory.path().join("copy"));
+    let data = stored_node(directory.path());
+    let copy = directory.path().join("copy");
     flip_a_bit(&segments(&data, "log")[0], 100, &mut new_rng());
     let node = start_of_stored(&data);
     node.ok(&["group", "reset", "g", "--to", "end", "--topic", "t"]);

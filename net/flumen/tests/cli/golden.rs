@@ -50,8 +50,12 @@ fn checked(data: &Path) -> String {
         report["shards"], report["topics"], report["torn_writes"]
     );
     for one in report["partitions"].as_array().unwrap() {
-        let (topic, number, group) = (one["topic"].as_str().unwrap(), &one["partition"], &one["group"]);
-        let (shard, from, to) = (&one["shard"], &one["log_start"], &one["end"]);
+        let topic = one["topic"].as_str().unwrap();
+        let number = &one["partition"];
+        let group = &one["group"];
+        let shard = &one["shard"];
+        let from = &one["log_start"];
+        let to = &one["end"];
         writeln!(out, "  {topic}/{number} group {group} shard {shard} from {from} to {to}").unwrap();
     }
     out
@@ -148,9 +152,11 @@ fn journaled(data: &Path, shards: u16, backend: &str, topic: &str) -> u64 {
 
 #[test]
 fn a_first_version_directory_keeps_its_format_until_it_is_finalized_and_then_bypasses_the_journal() {
-    let (directory, packed) = (tempfile::tempdir().unwrap(), all().into_iter().min().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let packed = all().into_iter().min().unwrap();
     let data = directory.path().join("data");
-    let (path, listing) = (data.to_str().unwrap(), read_to_string(packed.with_extension("txt")).unwrap());
+    let path = data.to_str().unwrap();
+    let listing = read_to_string(packed.with_extension("txt")).unwrap();
     assert_output(&flumen(&["finalize", directory.path().to_str().unwrap()]), 64, "holds no node");
     unpack(&packed, &data);
     let shards = listing.split(' ').nth(1).unwrap().parse().unwrap();
@@ -183,7 +189,8 @@ fn member(data: &Path, more: &[&str]) -> (Node, String) {
 
 #[test]
 fn finalizing_a_cluster_enables_the_journal_bypass_in_running_older_directories() {
-    let (directory, packed) = (tempfile::tempdir().unwrap(), all().into_iter().min().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let packed = all().into_iter().min().unwrap();
     let data = directory.path().join("data");
     unpack(&packed, &data);
     let (node, _) = member(&data, &[]);
@@ -212,7 +219,8 @@ fn while_writing<T: Send>(kafka: &str, topic: &str, work: impl FnOnce() -> T + S
         next as usize
     };
     std::thread::scope(|scope| {
-        let (work, mut count) = (scope.spawn(work), 0);
+        let work = scope.spawn(work);
+        let mut count = 0;
         while !work.is_finished() {
             producer.send(BaseRecord::<(), _>::to(topic).partition(0).payload(&count.to_string())).unwrap();
             producer.poll(Duration::ZERO);
@@ -229,8 +237,8 @@ fn while_writing<T: Send>(kafka: &str, topic: &str, work: impl FnOnce() -> T + S
 
 #[test]
 fn a_first_version_directory_becomes_a_cluster_that_survives_its_removal() {
-    let (directory, packed) =
-        (tempfile::tempdir().unwrap(), all().into_iter().find(|one| one.ends_with("v1/closed.zst")).unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let packed = all().into_iter().find(|one| one.ends_with("v1/closed.zst")).unwrap();
     let data = |node: &str| directory.path().join(node);
     unpack(&packed, &data("1"));
     let (first, peer) = member(&data("1"), &[]);
@@ -240,7 +248,8 @@ fn a_first_version_directory_becomes_a_cluster_that_survives_its_removal() {
     };
     assert_prints(&first, "cluster status", "if node 1 lost its disk now");
     first.ok(&["topic", "create", "live"]);
-    let (kafka, at) = (first.kafka().to_owned(), &data);
+    let kafka = first.kafka().to_owned();
+    let at = &data;
     let ([second, third, fourth], written) = while_writing(&kafka, "live", move || {
         let new = ["2", "3", "4"].map(|node| member(&at(node), &["--join", &peer, "--rack", node]).0);
         assert_prints(&new[1], "topic alter live --partitions 4", "changed");

@@ -77,7 +77,8 @@ fn a_scrape_shows_produced_records_and_consumer_lag() {
     assert!(open > 10.0 && open <= value(&metrics, "process_max_fds"), "{open}");
     assert!(value(&metrics, "process_cpu_seconds_total") > 0.0);
 
-    let (version, commit) = (env!("CARGO_PKG_VERSION"), flumen_cli::COMMIT);
+    let version = env!("CARGO_PKG_VERSION");
+    let commit = flumen_cli::COMMIT;
     assert_eq!(
         value(&metrics, &format!("flumen_build_info{{version=\"{version}\",commit=\"{commit}\"}}")),
         1.0

@@ -198,12 +198,14 @@ fn campaign(backend: &str, count: u64, mut rng: Rng) {
     let addr = node.addr;
     let node = std::thread::scope(|scope| {
         let at_end = StopAtEnd(&ledger);
-        let (ledger, operator) = (&ledger, &operator);
+        let ledger = &ledger;
+        let operator = &operator;
         for number in 0..WRITERS {
             let rng = rng.fork();
             scope.spawn(move || work(ledger, || writer::write(number, addr, ledger, rng)));
         }
-        let (of_reader, of_operator) = (rng.fork(), rng.fork());
+        let of_reader = rng.fork();
+        let of_operator = rng.fork();
         scope.spawn(move || work(ledger, || reader::read(addr, ledger, of_reader)));
         scope.spawn(move || work(ledger, || operator::operate(operator, ledger, of_operator)));
         let node = rounds(&mut victim, node, count, ledger, operator, &mut rng);
@@ -228,7 +230,9 @@ fn campaign(backend: &str, count: u64, mut rng: Rng) {
 fn report(victim: &Victim<'_>, ledger: &Ledger, operator: &Operator, rounds: u64) {
     let uses = [0, 1].map(|shard| journal_uses(victim.data, shard));
     let count = |number: &std::sync::atomic::AtomicU64| number.load(Ordering::Relaxed);
-    let (records, bytes, commits) = (count(&ledger.records), count(&ledger.bytes), count(&ledger.commits));
+    let records = count(&ledger.records);
+    let bytes = count(&ledger.bytes);
+    let commits = count(&ledger.commits);
     let done = &operator.done;
     eprintln!(
         "{}: {rounds} rounds, {} kills, {records} records of {} MiB, {commits} commits, {done:?}, journal files \

@@ -55,7 +55,8 @@ fn an_idempotent_producer_writes_each_record_once_while_its_node_is_killed() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let node = Node::start(&data);
-    let (native, kafka) = (node.addr.to_string(), node.kafka().to_owned());
+    let native = node.addr.to_string();
+    let kafka = node.kafka().to_owned();
     let same_ports = || start_command_with(&data, &native, 2, &[&format!("kafka={kafka}")]);
     let records = numbers(50_000);
     let mut back = None;
@@ -106,7 +107,8 @@ fn until(
     members: &[&BaseConsumer],
     mut holds: impl FnMut(&BTreeSet<(i32, i64)>) -> bool,
 ) -> BTreeSet<(i32, i64)> {
-    let (began, mut seen) = (Instant::now(), BTreeSet::new());
+    let began = Instant::now();
+    let mut seen = BTreeSet::new();
     while !holds(&seen) {
         assert!(began.elapsed() < TIMEOUT, "not in time: {} records came", seen.len());
         for member in members {

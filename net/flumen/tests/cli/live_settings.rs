@@ -16,7 +16,8 @@ fn value(node: &Node, key: &str) -> String {
 #[test]
 fn the_log_level_follows_config_set_over_the_file_and_the_file_at_sighup() {
     let directory = tempfile::tempdir().unwrap();
-    let (file, data) = (directory.path().join("flumen.toml"), directory.path().join("data"));
+    let file = directory.path().join("flumen.toml");
+    let data = directory.path().join("data");
     std::fs::write(&file, "log_level = 'error'").unwrap();
     let start = || {
         let mut command = start_command(&data, "127.0.0.1:0");

@@ -123,7 +123,8 @@ fn links_files_subcommands_and_flags_exist() {
         .filter(|page| page.extension().is_some_and(|kind| kind == "md"))
         .chain([root().join("README.md")])
     {
-        let (text, name) = (read(&page), page.file_name().unwrap().to_str().unwrap());
+        let text = read(&page);
+        let name = page.file_name().unwrap().to_str().unwrap();
         assert!(
             name == "README.md" || read("README.md").contains(&format!("(docs/{name})")),
             "the README does not link to {name}"
@@ -176,7 +177,8 @@ fn messages_exit_codes_and_results_are_quoted_exactly() {
     let operate = read("docs/operate.md");
     let table = operate.split("\n## ").find(|part| part.starts_with("Exit codes")).unwrap();
     assert_eq!(table.lines().filter(|row| row.starts_with('|')).skip(2).collect::<Vec<_>>(), codes);
-    let (readme, all) = (read("README.md"), read("docs/performance.md"));
+    let readme = read("README.md");
+    let all = read("docs/performance.md");
     let figures = readme.split("## ").find(|part| part.starts_with("Performance")).unwrap();
     let rows: Vec<_> = figures.lines().filter(|row| row.starts_with("| ")).skip(1).collect();
     assert!(rows.len() >= 5 && all.contains("`bench/peers/run"), "expected results and their command");

@@ -44,14 +44,16 @@ fn share(members: &mut [Subscriber], each: usize, read: &mut Vec<u32>) {
 #[test]
 fn each_record_is_read_once_while_members_join_and_leave_the_topic_grows_and_the_node_is_killed() {
     let (_directory, node) = node();
-    let (mut members, mut read) = (vec![member(&node, true)], Vec::new());
+    let mut members = vec![member(&node, true)];
+    let mut read = Vec::new();
     assert_eq!(members[0].next(Some(40 * MOMENT)).unwrap(), None, "it waits for its topic");
     node.ok(&["topic", "create", "t", "-p", "4"]);
     produce(&node, 1, 5000);
     share(&mut members, 4, &mut read);
     members.push(member(&node, true));
     share(&mut members, 2, &mut read);
-    let (data, address) = (node.data.clone(), node.addr.to_string());
+    let data = node.data.clone();
+    let address = node.addr.to_string();
     node.kill();
     let node = Node::start_at(&data, &address);
     node.ok(&["topic", "alter", "t", "-p", "6"]);
@@ -187,7 +189,8 @@ fn a_blocking_member_keeps_its_partitions_when_a_record_takes_over_half_the_sess
 #[test]
 fn a_client_logs_once_that_it_waits_for_a_node() {
     let (directory, node) = node();
-    let (address, log) = (node.addr.to_string(), directory.path().join("log"));
+    let address = node.addr.to_string();
+    let log = directory.path().join("log");
     // This also collects the events of other tests in this binary, so the lines are filtered by address.
     tracing_subscriber::fmt().with_writer(std::fs::File::create(&log).unwrap()).init();
     let mut waiting = member(&node, false);

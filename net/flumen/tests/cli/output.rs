@@ -54,7 +54,8 @@ fn keys(value: &Value) -> BTreeSet<String> {
 /// The keys that each security command prints. No list is empty.
 fn security_commands() -> BTreeMap<String, BTreeSet<String>> {
     let secured = SecuredNode::start();
-    let (node, mut printed) = (&secured.node, BTreeMap::<_, BTreeSet<_>>::new());
+    let node = &secured.node;
+    let mut printed = BTreeMap::<_, BTreeSet<_>>::new();
     let mut see = |line: &str, value: Value| {
         let command = line.split(' ').take(2).collect::<Vec<_>>().join(" ");
         printed.entry(command).or_default().extend(keys(&value));

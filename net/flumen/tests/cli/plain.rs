@@ -49,7 +49,8 @@ fn assert_intact(output: &Output) {
 #[test]
 fn a_node_that_may_not_use_io_uring_keeps_every_acked_record() {
     let directory = tempfile::tempdir().unwrap();
-    let (cage, data) = (cage(directory.path()), directory.path().join("data"));
+    let cage = cage(directory.path());
+    let data = directory.path().join("data");
     let caged = |wanted: &Command| {
         let mut command = Command::new(&cage);
         command.arg(wanted.get_program()).args(wanted.get_args());

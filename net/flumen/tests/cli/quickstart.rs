@@ -73,7 +73,8 @@ fn an_earlier_quickstart_in_the_directory_is_left_alone() {
 #[test]
 fn a_quickstart_that_keeps_running_serves_clients_and_survives_kill_9() {
     let directory = tempfile::tempdir().unwrap();
-    let (file, data) = (log(directory.path()), directory.path().join("data"));
+    let file = log(directory.path());
+    let data = directory.path().join("data");
     let mut command = Command::new(FLUMEN);
     command.args(["quickstart", "--stay", "--lines", "600", "--data"]).arg(&data).arg(&file);
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();

@@ -30,7 +30,8 @@ fn consume_reports_a_lost_connection_and_the_reconnect_and_misses_nothing() {
     std::thread::sleep(Duration::from_secs(1));
     let node = Node::restart(|| start_command(&data, &native), &data);
     node.produce(&["t"], "two\n");
-    let (mut rest, mut messages) = (String::new(), String::new());
+    let mut rest = String::new();
+    let mut messages = String::new();
     out.read_to_string(&mut rest).unwrap();
     notes.read_to_string(&mut messages).unwrap();
     assert_eq!((rest.as_str(), messages), ("two\n", format!("note: reconnected to {native}\n")));

@@ -141,7 +141,8 @@ fn node_on(disk: &Path, settings: &[&str]) -> (Node, Writer, Writer) {
     let node = Node::start_with(&disk.join("data"), 1, settings);
     node.ok(&["topic", "create", "big"]);
     node.ok(&["topic", "create", "other"]);
-    let (big, mut other) = (Writer::new(&node, "big"), Writer::new(&node, "other"));
+    let big = Writer::new(&node, "big");
+    let mut other = Writer::new(&node, "other");
     for _ in 0..OTHER_BURSTS {
         assert_eq!(other.burst(), []);
     }
@@ -187,7 +188,8 @@ fn a_disk_filled_with_records_rejects_more_serves_all_and_recovers_after_a_delet
 /// Allocates every remaining block on the disk.
 fn fill_with_ballast(path: &Path) {
     let file = std::fs::File::create(path).unwrap();
-    let (mut at, mut piece) = (0, 64 << 20);
+    let mut at = 0;
+    let mut piece = 64 << 20;
     while piece >= 4096 {
         match fallocate(&file, FallocateFlags::empty(), at, piece) {
             Ok(()) => at += piece,
@@ -264,7 +266,8 @@ fn a_disk_filled_by_another_process_loses_no_acked_record_and_recovers_after_a_d
 fn a_deletion_that_lacked_space_finishes_once_there_is_some() {
     on_small_disk(192, |disk| {
         let (node, _, other) = node_on(disk, &[]);
-        let (data, ballast) = (node.data.clone(), disk.join("ballast"));
+        let data = node.data.clone();
+        let ballast = disk.join("ballast");
         node.kill();
         let shard = data.join("shard-00");
         let _ = std::fs::remove_dir(shard.join("trash"));

@@ -23,7 +23,8 @@ fn check_files(path: &Path) -> usize {
 /// The whole response to a Fetch of version 4 for `t/0`.
 fn fetch(socket: &mut TcpStream, offset: u64) -> Vec<u8> {
     let words = |words: &[i32]| words.iter().flat_map(|word| word.to_be_bytes()).collect::<Vec<u8>>();
-    let (header, limits) = ([0, 1, 0, 4, 0, 0, 0, 1, 0, 0], words(&[-1, 0, 1, 1 << 20]));
+    let header = [0, 1, 0, 4, 0, 0, 0, 1, 0, 0];
+    let limits = words(&[-1, 0, 1, 1 << 20]);
     let topic = [0, 0, 0, 0, 1, 0, 1, b't'];
     let request =
         [&header[..], &limits, &topic, &words(&[1, 0]), &offset.to_be_bytes(), &words(&[300_000])].concat();

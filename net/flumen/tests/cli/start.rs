@@ -18,7 +18,8 @@ fn a_node_prints_ready_once_and_stops_cleanly_on_sigterm() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(directory.path());
     let kafka = node.kafka();
-    let (native, data) = (node.addr.to_string(), directory.path().display());
+    let native = node.addr.to_string();
+    let data = directory.path().display();
     let wanted = |backend| format!("ready native={native} kafka={kafka} host={backend} data={data}\n");
     assert!(BACKENDS.map(wanted).contains(&node.ready_line), "{}", node.ready_line);
     let (status, out, err) = node.terminate();
@@ -167,7 +168,8 @@ fn a_file_in_place_of_the_directory_is_a_configuration_error() {
 /// Receives a node's notifications to systemd. They are read continuously, because a full socket blocks the
 /// sender.
 fn systemd_at(socket: &Path) -> Receiver<String> {
-    let (systemd, (sender, notified)) = (UnixDatagram::bind(socket).unwrap(), channel());
+    let systemd = UnixDatagram::bind(socket).unwrap();
+    let (sender, notified) = channel();
     std::thread::spawn(move || {
         let mut message = [0; 4096];
         while let Ok(len) = systemd.recv(&mut message) {
@@ -182,7 +184,8 @@ fn systemd_at(socket: &Path) -> Receiver<String> {
 #[test]
 fn a_first_start_reports_progress_stops_on_sigterm_and_resumes_later() {
     let directory = tempfile::tempdir().unwrap();
-    let (data, socket) = (directory.path().join("data"), directory.path().join("systemd"));
+    let data = directory.path().join("data");
+    let socket = directory.path().join("systemd");
     let systemd = systemd_at(&socket);
     let notified = |line: &str| systemd.iter().find(|message| message.starts_with(line)).unwrap();
     let command = || {

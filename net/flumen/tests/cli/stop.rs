@@ -179,7 +179,8 @@ fn a_paused_producer_resumes_and_writes_every_line_once() {
     let mut command = node.command(&["produce", "t"]);
     let mut producing = ChildGuard(command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
     let mut input = producing.0.stdin.take().unwrap();
-    let (lines, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let lines = AtomicU64::new(0);
+    let stop = AtomicBool::new(false);
     let total = std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             let mut number = 0;

@@ -29,10 +29,8 @@ fn tiered_node(root: &Path, settings: &str) -> (Node, String) {
     );
     // In a backup, the records are only in segments.
     first.ok(&["backup", root.join("data").to_str().unwrap()]);
-    let (node, url) = (
-        Node::start_with(&root.join("data"), 2, &["tiering.upload_ms=100ms"]),
-        format!("file://{}/old logs/", root.display()),
-    );
+    let node = Node::start_with(&root.join("data"), 2, &["tiering.upload_ms=100ms"]);
+    let url = format!("file://{}/old logs/", root.display());
     assert_output(&node.run(&["tiering", "set", &url]), 64, "create or mount the directory");
     std::fs::create_dir(root.join("old logs")).unwrap();
     node.ok(&["tiering", "set", &url]);
@@ -45,9 +43,8 @@ fn tiered_node(root: &Path, settings: &str) -> (Node, String) {
 #[test]
 fn backups_and_restores_have_the_records_that_only_the_store_has() {
     let root = tempfile::tempdir().unwrap();
-    let ((node, url), path) = (tiered_node(root.path(), "local.retention.ms=0"), |name| {
-        root.path().join(name).display().to_string()
-    });
+    let (node, url) = tiered_node(root.path(), "local.retention.ms=0");
+    let path = |name| root.path().join(name).display().to_string();
     wait_for(&node, "local_start", 1000);
     let (old, new) = (consumed(&node), numbers(0, 5));
     assert_eq!(old.lines().count(), 1000);
@@ -75,7 +72,8 @@ fn backups_and_restores_have_the_records_that_only_the_store_has() {
 #[test]
 fn a_repair_loses_no_uploaded_record() {
     let root = tempfile::tempdir().unwrap();
-    let ((node, _), data) = (tiered_node(root.path(), "local.retention.ms=-2"), root.path().join("data"));
+    let (node, _) = tiered_node(root.path(), "local.retention.ms=-2");
+    let data = root.path().join("data");
     let records = consumed(&node);
     node.ok(&words("topic alter t --set remote.log.copy.disable=true"));
     node.terminate();
@@ -93,7 +91,8 @@ fn a_repair_loses_no_uploaded_record() {
     )
     .unwrap();
     assert_output(&flumen(&["repair", data.to_str().unwrap(), "--accept-loss", "t/0"]), 0, "");
-    let (repaired, copy) = (Node::start_with(&data, 2, &[]), root.path().join("copy"));
+    let repaired = Node::start_with(&data, 2, &[]);
+    let copy = root.path().join("copy");
     assert!(consumed(&repaired) == records);
     repaired.ok(&["backup", copy.to_str().unwrap()]);
     assert!(consumed(&Node::start_with(&copy, 2, &[])) == records, "the backup lacks records");
@@ -101,10 +100,8 @@ fn a_repair_loses_no_uploaded_record() {
 
 #[test]
 fn objects_of_format_1_are_restored() {
-    let (root, url) = (
-        tempfile::tempdir().unwrap(),
-        concat!("file://", env!("CARGO_MANIFEST_DIR"), "/tests/cli/objects-1"),
-    );
+    let root = tempfile::tempdir().unwrap();
+    let url = concat!("file://", env!("CARGO_MANIFEST_DIR"), "/tests/cli/objects-1");
     let node = Node::start(&root.path().join("data"));
     node.ok(&["tiering", "set", &format!("file://{}", root.path().display())]);
     node.ok(&["topic", "restore", "t", "--from", url]);
@@ -113,7 +110,8 @@ fn objects_of_format_1_are_restored() {
 
 /// A server that refuses everything, and the request lines and headers that it has received.
 fn stub() -> (String, Arc<Mutex<String>>) {
-    let (listener, received) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<String>>::default());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let received = Arc::<Mutex<String>>::default();
     let result = (format!("http://{}", listener.local_addr().unwrap()), received.clone());
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
@@ -129,8 +127,11 @@ fn stub() -> (String, Arc<Mutex<String>>) {
 
 #[test]
 fn only_configured_credentials_are_used_and_a_key_file_is_reloaded() {
-    let (root, (s3, requests), (metadata, lookups)) = (tempfile::tempdir().unwrap(), stub(), stub());
-    let (data, file) = (root.path().join("data"), root.path().join("key"));
+    let root = tempfile::tempdir().unwrap();
+    let (s3, requests) = stub();
+    let (metadata, lookups) = stub();
+    let data = root.path().join("data");
+    let file = root.path().join("key");
     let start = |setting: &str| {
         Node::restart(
             || {
@@ -167,7 +168,8 @@ fn only_configured_credentials_are_used_and_a_key_file_is_reloaded() {
 #[test]
 fn an_operator_flushes_lists_and_verifies_a_store() {
     let root = tempfile::tempdir().unwrap();
-    let (node, url) = (Node::start(&root.path().join("data")), format!("file://{}", root.path().display()));
+    let node = Node::start(&root.path().join("data"));
+    let url = format!("file://{}", root.path().display());
     let lose_objects = || {
         let find =
             Command::new("find").arg(root.path()).args(words("-path */topics/t/*/data/* -delete")).status();

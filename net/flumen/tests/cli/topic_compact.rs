@@ -62,7 +62,8 @@ fn compacting_now_removes_replaced_values_from_consumers_and_from_segments() {
 
 #[test]
 fn a_deletion_behind_an_open_transaction_is_not_reported_as_erased() {
-    let ((_directory, node), wait) = (node(), Duration::from_secs(60));
+    let (_directory, node) = node();
+    let wait = Duration::from_secs(60);
     node.ok(&words("topic create t --compact --partitions 1"));
     let producer: BaseProducer = rdkafka::ClientConfig::new()
         .set("bootstrap.servers", node.kafka())

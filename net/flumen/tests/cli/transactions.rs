@@ -109,7 +109,8 @@ fn a_member_that_has_lost_a_partition_cannot_commit_what_it_read_there() {
     ok(&node, "topic create t --partitions 1");
     ["0", "1"].iter().for_each(|part| node.produce(&["in", "-p", part], "x\n"));
     let join = || client(&node).consumer_group("g", &["in"], MANUAL).unwrap();
-    let (mut producer, mut slow) = (open(&node, "slow", "duplicate"), join());
+    let mut producer = open(&node, "slow", "duplicate");
+    let mut slow = join();
     (0..2).for_each(|_| assert!(slow.next(None).unwrap().is_some()));
     let mut other = join();
     while other.next(Some(Duration::from_millis(50))).unwrap().is_none() {

@@ -48,8 +48,8 @@ fn a_line_that_is_too_large_is_reported_and_stops_the_command_or_is_skipped() {
 fn the_nodes_batch_limit_applies_to_a_topic_without_its_own() {
     for (settings, bytes) in [(&[][..], 1_500_000), (&["limits.batch_bytes_max=64KiB"], 70_000)] {
         let directory = tempfile::tempdir().unwrap();
-        let (node, file) =
-            (Node::start_with(&directory.path().join("data"), 1, settings), directory.path().join("f"));
+        let node = Node::start_with(&directory.path().join("data"), 1, settings);
+        let file = directory.path().join("f");
         node.ok(&words("topic create t"));
         std::fs::write(&file, format!("{}{}\n{}", numbers(1, 3), "x".repeat(bytes), numbers(4, 50_000)))
             .unwrap();
@@ -128,7 +128,8 @@ fn the_server_can_come_from_the_environment_and_the_kafka_port_is_recognized() {
     assert_output(&status(&node.addr.port().to_string()), 0, "");
     assert_output(&status("a b"), 64, "FLUMEN_SERVER");
     assert!(output_text(&status(node.kafka())).contains("this is the Kafka port; the native port is 9644"));
-    let (kafka, gone) = (node.kafka(), Node::start(&node.data.with_file_name("gone")).addr);
+    let kafka = node.kafka();
+    let gone = Node::start(&node.data.with_file_name("gone")).addr;
     assert!(
         output_text(&status(&format!("{kafka},{gone}")))
             .contains(&format!("{kafka}: this is the Kafka port"))

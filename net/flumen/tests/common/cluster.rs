@@ -62,7 +62,8 @@ impl Cluster {
         let starting: Vec<_> = ids
             .iter()
             .map(|&id| {
-                let (command, data) = (self.command(id, settings), self.data(id));
+                let command = self.command(id, settings);
+                let data = self.data(id);
                 (id, std::thread::spawn(move || Node::try_run(command, &data)))
             })
             .collect();

@@ -114,7 +114,8 @@ impl Node {
             return Err(format!("{status}: {ready_line}{}", stderr.join().unwrap()));
         };
         let addr = addr.parse().unwrap();
-        let (stdout, stderr) = (Some(collect(stdout)), Some(stderr));
+        let stdout = Some(collect(stdout));
+        let stderr = Some(stderr);
         Ok(Node {
             addr,
             data: data.to_path_buf(),
@@ -164,7 +165,8 @@ impl Node {
         send_signal(self.pid(), "TERM");
         let status = self.child.wait().unwrap();
         let output_text = |half: &mut Option<JoinHandle<String>>| half.take().unwrap().join().unwrap();
-        let (out, err) = (output_text(&mut self.rest_of_stdout), output_text(&mut self.stderr));
+        let out = output_text(&mut self.rest_of_stdout);
+        let err = output_text(&mut self.stderr);
         (status, out, err)
     }
 

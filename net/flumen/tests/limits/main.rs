@@ -122,7 +122,8 @@ fn descriptors_max() -> usize {
 /// Opens idle connections: half of them complete the handshake, and half send nothing.
 fn open_idle(addr: SocketAddr, count: usize) -> (Vec<RawConnection>, Vec<TcpStream>) {
     let patient = Settings { connect_timeout: Duration::from_secs(120), ..Settings::default() };
-    let (mut greeted, mut silent) = (Vec::new(), Vec::new());
+    let mut greeted = Vec::new();
+    let mut silent = Vec::new();
     for _ in 0..count / 2 {
         silent.push(TcpStream::connect(addr).unwrap());
         // Its response also shows that the silent connection before it was accepted.
@@ -142,7 +143,8 @@ fn ten_thousand_idle_connections_do_not_keep_others_from_being_served() {
     let node = Node::start_with(&directory.path().join("data"), 2, &settings);
     node.ok(&["topic", "create", "orders", "--partitions", "2"]);
     node.produce(&["orders"], "before\n");
-    let (memory, descriptors) = (node.resident_bytes(), node.open_descriptors());
+    let memory = node.resident_bytes();
+    let descriptors = node.open_descriptors();
 
     let idle = open_idle(node.addr, count);
     let grown = node.resident_bytes().saturating_sub(memory) / count as u64;

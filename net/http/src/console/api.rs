@@ -46,7 +46,8 @@ fn parse<'a, T: Deserialize<'a>>(query: &'a str) -> Result<T> {
 impl Api<'_> {
     /// Blocks.
     pub(super) fn handle(&self, path: &str, query: &str) -> Result<Value> {
-        let (Api { console, probe, viewer }, name) = (self, || parse::<Named>(query).map(|query| query.name));
+        let Api { console, probe, viewer } = self;
+        let name = || parse::<Named>(query).map(|query| query.name);
         console.cluster.touch(probe);
         console.groups.touch(probe);
         match path {
@@ -70,7 +71,8 @@ impl Api<'_> {
             }
             "api/topic" => self.topic(&name()?),
             "api/records" => {
-                let (name, query) = (name()?, parse(query)?);
+                let name = name()?;
+                let query = parse(query)?;
                 viewer.require(Read, Topic(&name))?;
                 self.with_topic(&name, |client, topic| records::read(client, &topic, &query))
             }
@@ -97,7 +99,8 @@ impl Api<'_> {
 
     /// The whole value of one record. Blocks.
     pub(super) fn value(&self, query: &str) -> Result<Vec<u8>> {
-        let (Named { name }, place) = (parse(query)?, parse(query)?);
+        let Named { name } = parse(query)?;
+        let place = parse(query)?;
         self.viewer.require(Read, Topic(&name))?;
         self.with_topic(&name, |client, topic| records::value(client, &topic, &place))
     }
@@ -105,7 +108,8 @@ impl Api<'_> {
     fn cluster(&self) -> Result<Value> {
         self.viewer.require(Describe, Cluster)?;
         let state = self.console.cluster.latest()?;
-        let (cluster, overview) = (&state.sample.cluster, &state.overview);
+        let cluster = &state.sample.cluster;
+        let overview = &state.overview;
         let mut degraded =
             Vec::from_iter(overview.topics.iter().filter(|topic| topic.status > PartitionStatus::Unknown));
         degraded.sort_by_key(|topic| (std::cmp::Reverse(topic.status), &topic.name));
@@ -162,7 +166,8 @@ impl Api<'_> {
             let views = PartitionViews::fetch(client, std::slice::from_ref(&topic))?;
             let replicas = client.call_if_supported(&ReplicasRequest { topic: topic.name })?.map(|reply| reply.partitions).unwrap_or_default();
             let partitions = topic.partitions.iter().enumerate().map(|(number, partition)| {
-                let (view, placed) = (views.of(partition.group), replicas.get(number));
+                let view = views.of(partition.group);
+                let placed = replicas.get(number);
                 let state = view.description.as_ref();
                 json!({
                     "partition": number,
@@ -177,7 +182,8 @@ impl Api<'_> {
                 })
             });
             let mirror = mirrors::call(client, &Operation::Topic { name: name.to_owned() })?.mirrors.pop().map(|mirror| mirror.name);
-            let (partitions, cluster) = (Value::from_iter(partitions), self.console.cluster.latest()?);
+            let partitions = Value::from_iter(partitions);
+            let cluster = self.console.cluster.latest()?;
             Ok(json!({
                 "partitions": partitions,
                 "mirror": mirror,
@@ -204,7 +210,8 @@ json!({ "name": group.name, "consumers": group.members + group.readers as usize,
 
     /// A group's lag covers all of its topics, so the viewer must see those too.
     fn groups(&self, only: Option<&str>) -> Result<Value> {
-        let (state, viewer) = (self.console.groups.latest()?, self.viewer);
+        let state = self.console.groups.latest()?;
+        let viewer = self.viewer;
         let mut visible = state.groups.iter().filter(|(group, _)| {
             viewer.may_list(Group(&group.name))
                 && group.topics.iter().all(|topic| viewer.may_list(Topic(topic)))

@@ -28,7 +28,8 @@ pub(super) fn nodes(console: &Console, sample: &Sample, probe: &Probe) -> Value 
     }
     let drives = drives.into_iter().map(|((node, directory), shards)| {
         let state = shards.iter().find_map(|(_, status)| {
-            let (is_full, is_slow) = (status["full"] == true, status["cluster"]["drive_slow"] == true);
+            let is_full = status["full"] == true;
+            let is_slow = status["cluster"]["drive_slow"] == true;
             status["offline"].as_str().or(is_full.then_some("full")).or(is_slow.then_some("slow"))
         });
         json!({
@@ -81,7 +82,8 @@ pub(super) fn settings(console: &Console, set: &[(String, String)]) -> Option<Va
 
 /// The oldest come first, because they hold back `read_committed` consumers.
 pub(super) fn open_transactions(client: &mut NodeClient, viewer: &Viewer) -> Result<Value> {
-    let (mut open, mut after) = (Vec::new(), Some(String::new()));
+    let mut open = Vec::new();
+    let mut after = Some(String::new());
     while let Some(last) = after {
         let page = client.call_node(&ListTransactionsRequest { after: last })?.transactions;
         after = page.last().map(|last| last.id.clone());

@@ -105,7 +105,8 @@ impl Query {
 }
 
 pub(super) fn read(client: &mut NodeClient, topic: &TopicMetadata, query: &Query) -> Result<Value> {
-    let (from, filter) = (query.position()?, Filter::new(query.key.as_deref(), query.text.as_deref())?);
+    let from = query.position()?;
+    let filter = Filter::new(query.key.as_deref(), query.text.as_deref())?;
     let mut page = Page {
         cursor: cursor(query.cursor.as_deref())?,
         before: cursor(query.before.as_deref())?,
@@ -114,7 +115,8 @@ pub(super) fn read(client: &mut NodeClient, topic: &TopicMetadata, query: &Query
     };
     let selected = query.partitions(topic, &mut page.notes)?;
     let states = client.describe(selected.iter().map(|(_, partition)| *partition))?;
-    let (mut found, mut logs) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut logs = Vec::new();
     for &(number, partition) in &selected {
         let mut read_partition = || -> Result<()> {
             let state = states
@@ -169,7 +171,8 @@ pub(super) fn read(client: &mut NodeClient, topic: &TopicMetadata, query: &Query
 
 /// The value of one record.
 pub(super) fn value(client: &mut NodeClient, topic: &TopicMetadata, place: &Place) -> Result<Vec<u8>> {
-    let (partition, mut value) = (NodeClient::partition(topic, PartitionNumber(place.partition))?, None);
+    let partition = NodeClient::partition(topic, PartitionNumber(place.partition))?;
+    let mut value = None;
     Scan::new(client, partition, SCAN_BYTES_MAX, SCAN_TIME_MAX).visit(
         place.offset..place.offset.saturating_add(1),
         |record| {

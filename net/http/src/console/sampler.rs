@@ -69,7 +69,8 @@ impl<T: Sampling> Sampled<T> {
     }
 
     fn start(self: &Arc<Self>, slot: &mut Slot<T>, probe: &Probe) {
-        let (this, probe) = (self.clone(), probe.clone());
+        let this = self.clone();
+        let probe = probe.clone();
         slot.is_running = slot.is_running
             || std::thread::Builder::new().name("console".to_owned()).spawn(move || this.run(probe)).is_ok();
     }
@@ -102,7 +103,8 @@ impl<T: Sampling> Sampled<T> {
         let mut sample = T::sampler(probe);
         loop {
             let began = Instant::now();
-            let (result, mut slot) = (sample().map(Arc::new), self.slot());
+            let result = sample().map(Arc::new);
+            let mut slot = self.slot();
             slot.last_used.take_if(|used| used.elapsed() > HISTORY);
             slot.is_running = self.is_permanent || slot.last_used.is_some();
             slot.latest = slot.is_running.then_some(result);
@@ -140,7 +142,8 @@ pub(super) struct Point {
 impl Sampling for ClusterState {
     fn sampler(probe: Probe) -> impl FnMut() -> Result<Self> {
         let mut monitor = Monitor::new(vec![probe.address.to_string()], probe.connector());
-        let (mut before, mut history) = (Arc::new(monitor.sample().unwrap_or_default()), Vec::<Point>::new());
+        let mut before = Arc::new(monitor.sample().unwrap_or_default());
+        let mut history = Vec::<Point>::new();
         std::thread::sleep(FIRST_INTERVAL);
         move || {
             let sample = Arc::new(monitor.sample()?);
@@ -169,7 +172,8 @@ pub(super) struct GroupsState {
 
 impl Sampling for GroupsState {
     fn sampler(probe: Probe) -> impl FnMut() -> Result<Self> {
-        let (pool, mut histories) = (Pool::default(), BTreeMap::<String, LagHistory>::new());
+        let pool = Pool::default();
+        let mut histories = BTreeMap::<String, LagHistory>::new();
         move || {
             let names = pool.with(&probe, |client| client.call(&ListSubscriptionsRequest {}))?.names;
             let mut found =
@@ -185,7 +189,8 @@ impl Sampling for GroupsState {
                     );
                 }
             }
-            let (mut earlier, now_ms) = (std::mem::take(&mut histories), now().0);
+            let mut earlier = std::mem::take(&mut histories);
+            let now_ms = now().0;
             let groups = found.into_iter().map(|group| {
                 let mut history = earlier.remove(&group.name).unwrap_or_default();
                 history.retain(|(time_ms, _)| is_recent(*time_ms, now_ms));

@@ -51,7 +51,9 @@ impl Process {
 
     /// The current resource usage.
     pub(crate) fn usage(&self) -> Usage {
-        let (stat, status, limits) = (text(&self.stat), text(&self.status), text(&self.limits));
+        let stat = text(&self.stat);
+        let status = text(&self.status);
+        let limits = text(&self.limits);
         // The second field is the process name, which can contain any character.
         let fields: Vec<&str> =
             stat.rsplit_once(')').map_or_else(Vec::new, |(_, rest)| rest.split_whitespace().collect());

@@ -293,10 +293,8 @@ fn the_series_by_topic_are_bounded_and_the_count_shows_it() {
 
 #[test]
 fn every_alert_has_a_row_in_the_runbook_and_a_rule_test() {
-    let (runbook, tests) = (
-        include_str!("../../../../docs/runbook.md"),
-        include_str!("../../../../systemd/prometheus-alerts.test.yml"),
-    );
+    let runbook = include_str!("../../../../docs/runbook.md");
+    let tests = include_str!("../../../../systemd/prometheus-alerts.test.yml");
     for alert in ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(
             runbook.contains(&format!("`{alert}`")) && tests.contains(&format!("\"{alert}\"")),

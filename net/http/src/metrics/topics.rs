@@ -64,8 +64,10 @@ pub(super) fn families(cores: &[CoreReport], lags: &[Lag]) -> Vec<Family> {
 }
 
 fn of_queues(topics: &Topics<'_>) -> [Family; 4] {
-    let (mut depths, mut scheduled, mut ages, mut dead_letters) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut depths = Vec::new();
+    let mut scheduled = Vec::new();
+    let mut ages = Vec::new();
+    let mut dead_letters = Vec::new();
     for (name, depth) in
         topics.iter().take(TOPICS_SHOWN_MAX).filter_map(|(name, topic)| Some((name, topic.queue?)))
     {

@@ -43,7 +43,8 @@ pub(super) async fn describe_acls<B: IoBackend>(
     let (code, message) = outcome(header.api, &filter);
     let response = DescribeAclsResponse::default().with_error_code(code).with_error_message(message);
     let Ok(filter) = filter else { return Ok(vec![encode_reply(header, &response)?]) };
-    let (view, mut by_resource) = (context.view(), BTreeMap::<_, Vec<&Acl>>::new());
+    let view = context.view();
+    let mut by_resource = BTreeMap::<_, Vec<&Acl>>::new();
     for (done, acl) in view.security().acls(&filter).enumerate() {
         by_resource.entry((acl.resource_type, &acl.resource_name, acl.pattern_type)).or_default().push(acl);
         context.pace(done).await;
@@ -99,7 +100,8 @@ pub(super) async fn delete_acls<B: IoBackend>(
     request: DeleteAclsRequest,
     header: Header,
 ) -> Result<Vec<Bytes>> {
-    let (authorized, mut results) = (authorize_acl_admin(context, header), EncodedList::new(header));
+    let authorized = authorize_acl_admin(context, header);
+    let mut results = EncodedList::new(header);
     for filter in &request.filters {
         let deleted = match authorized.clone().and_then(|()| filter_of(filter)) {
             Ok(filter) => {

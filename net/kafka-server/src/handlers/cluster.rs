@@ -44,7 +44,8 @@ pub(super) fn versions<B: IoBackend>(
     request: ApiVersionsRequest,
     version: i16,
 ) -> ApiVersionsResponse {
-    let (name, release) = (&request.client_software_name, &request.client_software_version);
+    let name = &request.client_software_name;
+    let release = &request.client_software_version;
     if version >= 3 {
         if !(is_valid_software_name(name) && is_valid_software_name(release)) {
             return ApiVersionsResponse::default().with_error_code(codes::INVALID_REQUEST);
@@ -131,7 +132,8 @@ pub(super) async fn describe_disk<B: IoBackend>(
     if brokers.len() == 1 {
         return response;
     }
-    let (view, own) = (context.view(), context.router().core() % brokers.len());
+    let view = context.view();
+    let own = context.router().core() % brokers.len();
     for disk in &mut response.results {
         for topic in &mut disk.topics {
             let known = view.topic(topic.name.as_str());
@@ -142,7 +144,8 @@ pub(super) async fn describe_disk<B: IoBackend>(
         }
         disk.topics.retain(|topic| !topic.partitions.is_empty());
         if own > 0 {
-            (disk.total_bytes, disk.usable_bytes) = (-1, -1);
+            disk.total_bytes = -1;
+            disk.usable_bytes = -1;
         }
     }
     response

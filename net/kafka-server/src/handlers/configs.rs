@@ -126,8 +126,10 @@ pub(super) async fn describe_configs<B: IoBackend>(
     request: DescribeConfigsRequest,
     header: Header,
 ) -> Result<Vec<Bytes>> {
-    let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
-    let (mut results, mut repeats) = (EncodedList::new(header), Repeats::new());
+    let synonyms = request.include_synonyms;
+    let documentation = request.include_documentation;
+    let mut results = EncodedList::new(header);
+    let mut repeats = Repeats::new();
     // Every group name has settings, so only this limit bounds the response. It allows all groups, and as
     // many again that have only settings.
     let mut groups_left = 2 * context.shard().limits().consumer_groups_max;
@@ -148,7 +150,8 @@ pub(super) async fn describe_configs<B: IoBackend>(
             _ => requested_settings(context, &resource).await,
         };
         groups_left = groups_left.saturating_sub(usize::from(kind == GROUP));
-        let (exists, (code, message)) = (found.is_ok(), outcome(Api::DescribeConfigs, &found));
+        let exists = found.is_ok();
+        let (code, message) = outcome(Api::DescribeConfigs, &found);
         let settings = selected(found.unwrap_or_default(), &resource.configuration_keys.unwrap_or_default());
         let configs = settings.map(|setting| setting.result(synonyms, documentation && header.version >= 3));
         let result = DescribeConfigsResult::default()
@@ -193,7 +196,8 @@ async fn requested_settings<B: IoBackend>(
         }
         BROKER => {
             let view = context.view();
-            let (defaults, limits) = (context.shard().topic_defaults(), context.shard().limits());
+            let defaults = context.shard().topic_defaults();
+            let limits = context.shard().limits();
             let mut settings = broker::settings(name, &context.setup, view.size(), defaults, limits)?;
             settings.extend(
                 view.node(context.setup.node)

@@ -91,7 +91,8 @@ async fn send_heartbeat<B: IoBackend>(
     if !context.access.is_enabled() || context.shard().with_view(|view| view.security().mode().is_none()) {
         return context.router().call_coordinator(heartbeat).await;
     }
-    let (principal, host) = (context.access.principals(), context.peer.ip());
+    let principal = context.access.principals();
+    let host = context.peer.ip();
     let heartbeat = groups::AuthenticatedHeartbeat { heartbeat, principal, host };
     Box::pin(context.router().call_coordinator(heartbeat)).await
 }

@@ -121,7 +121,8 @@ async fn read<B: IoBackend>(
     if routes.watched.shards().next().is_some() {
         let brokers = OnceCell::new();
         for read in routes.watched.fetch(bounds, |key| session.partition(key).rank).await {
-            let (raft_group, mut response) = (read.part.raft_group, partition_response(context, read));
+            let raft_group = read.part.raft_group;
+            let mut response = partition_response(context, read);
             if response.error != codes::NONE {
                 context.traffic.sent(context.shard(), raft_group, Traffic::ERROR);
                 response.leader =
@@ -275,12 +276,13 @@ fn reply(
     };
     let topics = || keys.chunk_by(|one, next| is_same_topic(session, *one, *next));
     let mut reply = FetchReply::new(header, codes::NONE, session.id(), topics().count(), throttle_ms);
-    let (mut fetched, mut unread) = (fetched.iter_mut().peekable(), PartitionResponse::default());
+    let mut fetched = fetched.iter_mut().peekable();
+    let mut unread = PartitionResponse::default();
     for keys in topics() {
         reply.topic(&session.partition(keys[0]).topic, keys.len());
         for key in keys {
-            let (known, part) =
-                (session.partition(*key), fetched.next_if(|part| part.key == *key).unwrap_or(&mut unread));
+            let known = session.partition(*key);
+            let part = fetched.next_if(|part| part.key == *key).unwrap_or(&mut unread);
             let offsets = known.sent.unwrap_or([part.high_watermark, part.last_stable, part.log_start]);
             let [high_watermark, last_stable, log_start] =
                 offsets.map(|offset| if part.error == codes::NONE { signed(offset.0) } else { -1 });

@@ -270,7 +270,8 @@ pub(super) async fn describe_each<
     request: fn(Vec<String>) -> Q,
     entry: impl Fn(GroupId, Result<D>) -> T,
 ) -> EncodedList<T> {
-    let (mut list, mut repeats) = (EncodedList::new(header), Repeats::new());
+    let mut list = EncodedList::new(header);
+    let mut repeats = Repeats::new();
     for ids in ids.chunks(SLICE) {
         let mut distinct: BTreeSet<&GroupId> = ids.iter().filter(|id| repeats.allows(id)).collect();
         let denied: BTreeMap<&GroupId, Result<D>> = distinct

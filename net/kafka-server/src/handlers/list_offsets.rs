@@ -47,7 +47,9 @@ pub(super) async fn list_offsets<B: IoBackend>(
     request: ListOffsetsRequest,
     version: i16,
 ) -> ListOffsetsResponse {
-    let (mut requested, mut times, mut lookups) = (Vec::new(), Vec::new(), Lookups::default());
+    let mut requested = Vec::new();
+    let mut times = Vec::new();
+    let mut lookups = Lookups::default();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let authorized = context.check_topic(Api::ListOffsets, &topic.name);
@@ -77,7 +79,8 @@ pub(super) async fn list_offsets<B: IoBackend>(
     }
     let lookup = |queries| OffsetsByTime(queries, isolation_of(request.isolation_level));
     let mut found = times.into_iter().zip(context.call_shards(requested, lookup).await);
-    let (mut offsets, mut epochs) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut epochs = Vec::new();
     for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         if part.error_code != codes::NONE {
             continue;
@@ -114,7 +117,8 @@ pub(super) async fn epoch_ends<B: IoBackend>(
     request: OffsetForLeaderEpochRequest,
     _version: i16,
 ) -> OffsetForLeaderEpochResponse {
-    let (mut requested, mut lookups) = (Vec::new(), Lookups::default());
+    let mut requested = Vec::new();
+    let mut lookups = Lookups::default();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let authorized = context.check_topic(Api::OffsetForLeaderEpoch, &topic.topic);

@@ -62,7 +62,8 @@ pub(super) async fn metadata<B: IoBackend>(
     let _memory = context.server.budgets().metadata.reserve(bytes).await;
     // Use one snapshot of the brokers, so that every leader in the response is also in its broker list.
     let known = context.brokers();
-    let (mut topics, mut partitions) = (Vec::with_capacity(found.len()), 0);
+    let mut topics = Vec::with_capacity(found.len());
+    let mut partitions = 0;
     for topic in found {
         partitions += entries(&topic);
         topics.push(topic.map_or_else(
@@ -96,7 +97,8 @@ pub(super) async fn metadata<B: IoBackend>(
 
 /// The topics that the client may describe.
 async fn visible_topics<B: IoBackend>(context: &RequestContext<B>) -> Vec<Arc<Topic>> {
-    let (view, mut visible) = (context.view(), Vec::new());
+    let view = context.view();
+    let mut visible = Vec::new();
     for (done, topic) in view.topics().enumerate() {
         if context.may_describe_topic(topic.name.as_str()) {
             visible.push(topic.clone());
@@ -115,7 +117,9 @@ async fn find_all<B: IoBackend>(
     mut create: bool,
     version: i16,
 ) -> Vec<Lookup> {
-    let (mut found, mut named, mut described) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut found = Vec::new();
+    let mut named = BTreeSet::new();
+    let mut described = BTreeSet::new();
     for (count, requested) in (1..).zip(wanted) {
         if count % PARTITIONS_AT_ONCE == 0 {
             context.server.backend().yield_now().await;

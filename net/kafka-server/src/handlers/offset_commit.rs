@@ -38,7 +38,8 @@ pub(super) async fn commit_offsets<B: IoBackend>(
     version: i16,
 ) -> OffsetCommitResponse {
     // If a partition is listed twice, the last entry wins.
-    let (view, mut latest) = (context.view(), BTreeMap::new());
+    let view = context.view();
+    let mut latest = BTreeMap::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     let authorized =
         context.authorize_group(Api::OffsetCommit, &request.group_id).map_err(|error| error.code.kafka());
@@ -179,7 +180,8 @@ pub(super) async fn delete_offsets<B: IoBackend>(
         return OffsetDeleteResponse::default().with_error_code(error.code.kafka());
     }
     let mut denied = BTreeSet::new();
-    let (view, mut known) = (context.view(), BTreeMap::<&str, (TopicId, BTreeSet<u32>)>::new());
+    let view = context.view();
+    let mut known = BTreeMap::<&str, (TopicId, BTreeSet<u32>)>::new();
     for (done, named) in request.topics.iter().enumerate() {
         context.pace(done).await;
         if context.authorize_topic(Api::OffsetDelete, &named.name).is_err() {

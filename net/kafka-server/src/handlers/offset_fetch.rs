@@ -65,10 +65,13 @@ pub(super) async fn fetch_offsets<B: IoBackend>(
     if header.version < 8 {
         return fetch_offsets_of_one(context, request, header).await;
     }
-    let (view, mut repeats, mut groups) = (context.view(), Repeats::new(), EncodedList::new(header));
+    let view = context.view();
+    let mut repeats = Repeats::new();
+    let mut groups = EncodedList::new(header);
     for group in request.groups {
         context.server.backend().yield_now().await;
-        let (id, is_for_all) = (group.group_id, group.topics.is_none());
+        let id = group.group_id;
+        let is_for_all = group.topics.is_none();
         if is_for_all && !repeats.allows(&(id.clone(), None)) {
             continue;
         }
@@ -97,7 +100,8 @@ async fn fetch_offsets_of_one<B: IoBackend>(
     request: OffsetFetchRequest,
     header: Header,
 ) -> Result<Vec<Bytes>> {
-    let (view, is_for_all) = (context.view(), request.topics.is_none());
+    let view = context.view();
+    let is_for_all = request.topics.is_none();
     let named = request.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
     let mut offsets = GroupOffsets::new(request.group_id, named.collect(), request.require_stable);
     let code = load_offsets(context, &view, &mut offsets, is_for_all).await.err().unwrap_or(codes::NONE);
@@ -182,8 +186,8 @@ async fn encode_offsets<B: IoBackend, P: Encodable + Default, T: Encodable + Def
     let mut topics = EncodedList::new(header);
     for (name, numbers) in offsets.named {
         let denial = offsets.denied.contains(&name).then_some(codes::TOPIC_AUTHORIZATION_FAILED);
-        let (id, mut partitions) =
-            (view.topic(name.as_str()).map(|topic| topic.id), EncodedList::new(header));
+        let id = view.topic(name.as_str()).map(|topic| topic.id);
+        let mut partitions = EncodedList::new(header);
         for (done, number) in numbers.into_iter().enumerate() {
             let partition = id.zip(u32::try_from(number).ok().map(PartitionNumber));
             let committed_offset = partition.and_then(|partition| offsets.committed.get(&partition));

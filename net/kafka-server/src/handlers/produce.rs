@@ -67,14 +67,15 @@ impl<B: IoBackend> Connection<B> {
         body: BytesMut,
         received: Option<Reservation>,
     ) -> Result<()> {
-        let (since, bytes) = (self.context.server.backend().recent(), body.len());
+        let since = self.context.server.backend().recent();
+        let bytes = body.len();
         let mut state = self.context.server.spare_produces.take();
         let mut request = ProduceRequest::read_over(header, body, state.topics)?;
-        let (transaction, acks) =
-            (transactional::transaction_of(&self.context, &mut request), acks_of(request.acks));
+        let transaction = transactional::transaction_of(&self.context, &mut request);
+        let acks = acks_of(request.acks);
         state.topics = request.topics;
-        let (throttle_ms, rights) =
-            (self.context.charge(QuotaKind::Produce, bytes), self.context.access.version());
+        let throttle_ms = self.context.charge(QuotaKind::Produce, bytes);
+        let rights = self.context.access.version();
         let refused = transaction.as_ref().err().or(acks.as_ref().err());
         route_batches(&self.context, header.version, &mut state, refused).await;
         if let Ok(Some((id, producer))) = transaction {

@@ -46,7 +46,8 @@ pub(super) async fn describe_quotas<B: IoBackend>(
     let (code, message) = outcome(header.api, &filter);
     let response = DescribeClientQuotasResponse::default().with_error_code(code).with_error_message(message);
     let Ok(filter) = filter else { return Ok(vec![encode_reply(header, &response)?]) };
-    let (view, mut by_entity) = (context.view(), BTreeMap::<&QuotaEntity, Vec<_>>::new());
+    let view = context.view();
+    let mut by_entity = BTreeMap::<&QuotaEntity, Vec<_>>::new();
     for (done, (entity, kind, rate)) in view.security().quotas().enumerate() {
         if filter.matches(entity) {
             let value = described::ValueData::default().with_key(text(kind.name())).with_value(rate as f64);
@@ -72,7 +73,8 @@ pub(super) async fn alter_quotas<B: IoBackend>(
     header: Header,
 ) -> Result<Vec<Bytes>> {
     let authorized = authorize_quota_admin(context, header);
-    let (mut entries, mut seen) = (EncodedList::new(header), BTreeSet::new());
+    let mut entries = EncodedList::new(header);
+    let mut seen = BTreeSet::new();
     for entry in request.entries {
         let change = authorized.clone().and_then(|()| {
             let entity = entity_of(&entry.entity)?;
@@ -180,7 +182,8 @@ fn rates_of(operations: &[OpData]) -> Result<Vec<(QuotaKind, Option<u64>)>> {
             if *remove {
                 continue;
             }
-            let (produce, fetch) = (QuotaKind::Produce, QuotaKind::Fetch);
+            let produce = QuotaKind::Produce;
+            let fetch = QuotaKind::Fetch;
             return Err(invalid(format!(
                 "the quota {} is not supported; use {produce} or {fetch}",
                 quoted(key)

@@ -121,7 +121,8 @@ pub(super) async fn alter_reassignments<B: IoBackend>(
     request: AlterPartitionReassignmentsRequest,
     _version: i16,
 ) -> AlterPartitionReassignmentsResponse {
-    let (view, may_resize) = (context.view(), request.allow_replication_factor_change);
+    let view = context.view();
+    let may_resize = request.allow_replication_factor_change;
     let mut response = AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(may_resize)
         .with_error_message(None);
@@ -129,7 +130,8 @@ pub(super) async fn alter_reassignments<B: IoBackend>(
     (response.error_code, response.error_message) = outcome(Api::AlterPartitionReassignments, &authorized);
     let authorized = authorized.map_err(|_| NOT_AUTHORIZED);
     // If a partition is listed twice, the last entry wins.
-    let (mut planned, mut response_indexes) = (BTreeMap::new(), Vec::new());
+    let mut planned = BTreeMap::new();
+    let mut response_indexes = Vec::new();
     for topic in &request.topics {
         let mut responses = Vec::with_capacity(topic.partitions.len());
         for requested in &topic.partitions {
@@ -146,8 +148,8 @@ pub(super) async fn alter_reassignments<B: IoBackend>(
                 }
                 Ok(None) => {}
                 Err((code, message)) => {
-                    (entry.error_code, entry.error_message) =
-                        (code, Some(StrBytes::from_static_str(message)));
+                    entry.error_code = code;
+                    entry.error_message = Some(StrBytes::from_static_str(message));
                 }
             }
             responses.push(entry);
@@ -251,7 +253,8 @@ pub(super) fn list_reassignments<B: IoBackend>(
             .with_error_code(code)
             .with_error_message(message);
     }
-    let (view, brokers) = (context.view(), context.brokers());
+    let view = context.view();
+    let brokers = context.brokers();
     let requested: Option<BTreeSet<RaftGroupId>> = request.topics.map(|topics| {
         let named = topics
             .iter()
@@ -290,7 +293,8 @@ pub(super) async fn elect_leaders<B: IoBackend>(
     request: ElectLeadersRequest,
     header: Header,
 ) -> Result<Vec<Bytes>> {
-    let (view, is_for_all) = (context.view(), request.topic_partitions.is_none());
+    let view = context.view();
+    let is_for_all = request.topic_partitions.is_none();
     let authorized = context.authorize_cluster(Api::ElectLeaders).map_err(|_| NOT_AUTHORIZED);
     let find = |topic: &TopicName, number| authorized.and_then(|()| find(&view, topic, number));
     let whole = |topic: &Topic| (name_of(topic), (0..topic.partitions.len() as i32).collect());
@@ -340,7 +344,8 @@ pub(super) async fn elect<B: IoBackend>(
     partitions: impl Iterator<Item = &Partition>,
     kind: i8,
 ) -> BTreeMap<RaftGroupId, StaticError> {
-    let (mut refused, mut by_leader) = (BTreeMap::new(), BTreeMap::<ShardAddress, Vec<RaftGroupId>>::new());
+    let mut refused = BTreeMap::new();
+    let mut by_leader = BTreeMap::<ShardAddress, Vec<RaftGroupId>>::new();
     let view = context.view();
     let policy = LeaderPolicy::of(&view);
     for partition @ Partition { raft_group, replicas, .. } in partitions {

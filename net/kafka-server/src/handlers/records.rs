@@ -109,7 +109,8 @@ pub(super) async fn describe_log_dirs<B: IoBackend>(
         if version >= 4
             && let Ok(space) = context.server.backend().space(path.as_ref()).await
         {
-            (result.total_bytes, result.usable_bytes) = (signed(space.total), signed(space.free));
+            result.total_bytes = signed(space.total);
+            result.usable_bytes = signed(space.free);
         }
         results.push(result);
     }
@@ -152,7 +153,8 @@ pub(super) async fn describe_producers<B: IoBackend>(
     request: DescribeProducersRequest,
     header: Header,
 ) -> Result<Vec<Bytes>> {
-    let (mut topics, mut repeats) = (EncodedList::new(header), Repeats::new());
+    let mut topics = EncodedList::new(header);
+    let mut repeats = Repeats::new();
     for topic in request.topics {
         let authorized = context.check_topic(Api::DescribeProducers, &topic.name);
         let mut partitions = EncodedList::new(header);

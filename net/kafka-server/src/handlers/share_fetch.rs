@@ -54,7 +54,8 @@ pub(super) async fn share<B: IoBackend>(
     }
     let mut reply =
         reply.unwrap_or_else(|code| ShareReply { error: KafkaError(code, None), ..ShareReply::default() });
-    let (brokers, mut leaders) = (LazyCell::new(|| context.brokers()), Vec::new());
+    let brokers = LazyCell::new(|| context.brokers());
+    let mut leaders = Vec::new();
     for (topic, parts) in &mut reply.topics {
         for (number, part) in parts {
             let moved = codes::NOT_LEADER_OR_FOLLOWER;
@@ -75,8 +76,9 @@ async fn in_session<B: IoBackend>(
     request: ShareRequest,
     api: Api,
 ) -> KafkaResult<ShareReply> {
-    let (backend, is_fetch, rights) =
-        (context.server.backend(), api == Api::ShareFetch, context.access.version());
+    let backend = context.server.backend();
+    let is_fetch = api == Api::ShareFetch;
+    let rights = context.access.version();
     authorize_share_session(context, sessions, api, &request).await?;
     let mut session = sessions.share.borrow_mut().check_out(&request, is_fetch, || backend.entropy())?;
     let bytes = sessions.share.borrow().bytes() + session.bytes();
@@ -140,7 +142,9 @@ fn release_revoked_records<B: IoBackend>(
     for (topic, parts) in &mut reply.topics {
         let Err(code) = context.authorized_topic(Api::ShareFetch, &TopicRef::Id(*topic)) else { continue };
         for (number, part) in parts.iter_mut().filter(|(_, part)| !part.acquired.is_empty()) {
-            (part.fetched, part.records, part.acquired) = (KafkaError(code, None), Vec::new(), Vec::new());
+            part.fetched = KafkaError(code, None);
+            part.records = Vec::new();
+            part.acquired = Vec::new();
             if let Ok(location) = locate_share_partition(context, (*topic, *number)) {
                 release(context, session, location);
             }
@@ -198,7 +202,8 @@ async fn acknowledge<B: IoBackend>(
     request: &ShareRequest,
     session: &ShareSession,
 ) -> ShareReply {
-    let (mut reply, mut requested) = (ShareReply::default(), Vec::new());
+    let mut reply = ShareReply::default();
+    let mut requested = Vec::new();
     for (named, acknowledgements) in &request.partitions {
         let part = reply.part(*named);
         if acknowledgements.is_empty() {
@@ -234,7 +239,8 @@ async fn acquire<B: IoBackend>(
     reply: &mut ShareReply,
 ) {
     let is_new = refresh_group(context, &request.group, session).await;
-    let (mut by_shard, mut names) = (BTreeMap::<ShardId, Vec<RaftGroupId>>::new(), BTreeMap::new());
+    let mut by_shard = BTreeMap::<ShardId, Vec<RaftGroupId>>::new();
+    let mut names = BTreeMap::new();
     for named in &session.partitions.clone() {
         match (authorized_share_partition(context, Api::ShareFetch, *named), &is_new) {
             (Ok((shard, raft_group)), _) if session.may_read(named.0) => {
@@ -301,7 +307,8 @@ async fn refresh_group<B: IoBackend>(
     name: &str,
     session: &mut ShareSession,
 ) -> Result<bool> {
-    let (backend, view) = (context.server.backend(), context.view());
+    let backend = context.server.backend();
+    let view = context.view();
     let mut topics: Vec<TopicId> = session.partitions.iter().map(|(topic, _)| *topic).collect();
     topics.dedup();
     let is_readable =

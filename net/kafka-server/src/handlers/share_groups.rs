@@ -131,7 +131,8 @@ pub(super) async fn describe_share_offsets<B: IoBackend>(
     header: Header,
     body: Bytes,
 ) -> Result<Bytes> {
-    let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut groups = Vec::new();
+    let mut seen = BTreeSet::new();
     for requested in share_offsets::read(header, body)?.groups.iter().filter(|one| seen.insert(&one.group_id))
     {
         context.pace(groups.len()).await;
@@ -148,7 +149,8 @@ async fn share_offsets<B: IoBackend>(
     context: &RequestContext<B>,
     requested: &RequestedGroup,
 ) -> Result<Vec<(String, TopicId, Vec<PartitionOffset>)>> {
-    let (api, view) = (Api::DescribeShareGroupOffsets, &context.view());
+    let api = Api::DescribeShareGroupOffsets;
+    let view = &context.view();
     context.authorize_group(api, &requested.group_id)?;
     let mut named: Vec<(String, Vec<i32>)> = match &requested.topics {
         Some(topics) => {
@@ -236,7 +238,8 @@ async fn reset_share_group<B: IoBackend>(
     context: &RequestContext<B>,
     request: &AlterShareGroupOffsetsRequest,
 ) -> Result<Vec<AlteredTopic>> {
-    let (name, view) = (request.group_id.as_str(), &context.view());
+    let name = request.group_id.as_str();
+    let view = &context.view();
     or_default(share_group(context, name).await.and_then(ShareGroupDescription::without_members))?;
     let read = request.topics.iter().filter_map(|topic| Some(view.topic(topic.topic_name.as_str())?.id));
     alter_share_group(context, name, ShareChange::AddTopics(read.collect())).await?;
@@ -270,7 +273,9 @@ pub(super) async fn delete_share_offsets<B: IoBackend>(
     request: DeleteShareGroupOffsetsRequest,
     header: Header,
 ) -> Result<Vec<Bytes>> {
-    let (name, view, api) = (request.group_id.as_str(), &context.view(), Api::DeleteShareGroupOffsets);
+    let name = request.group_id.as_str();
+    let view = &context.view();
+    let api = Api::DeleteShareGroupOffsets;
     let mut denied = BTreeSet::new();
     let forgotten = async {
         context.authorize_group(api, name)?;

@@ -62,7 +62,8 @@ async fn repeated<B: IoBackend>(
     context: &RequestContext<B>,
     names: impl Iterator<Item = &TopicName>,
 ) -> BTreeSet<TopicName> {
-    let (mut seen, mut repeated) = (BTreeSet::new(), BTreeSet::new());
+    let mut seen = BTreeSet::new();
+    let mut repeated = BTreeSet::new();
     for (done, name) in names.enumerate() {
         if !seen.insert(name) {
             repeated.insert(name.clone());
@@ -279,8 +280,8 @@ async fn grow<B: IoBackend>(
         let (code, message) = refused(refusal);
         return result.with_error_code(code).with_error_message(message);
     }
-    let (name, partitions) =
-        (requested.name.as_str().to_owned(), u32::try_from(requested.count).unwrap_or(0));
+    let name = requested.name.as_str().to_owned();
+    let partitions = u32::try_from(requested.count).unwrap_or(0);
     let grown = context.router().call_controller(GrowTopic { name, partitions, validate_only }).await;
     let (mut code, mut message) = outcome(Api::CreatePartitions, &grown);
     if grown.is_ok() && !validate_only {

@@ -106,7 +106,9 @@ pub(super) async fn describe_transactions<B: IoBackend>(
     request: DescribeTransactionsRequest,
     header: Header,
 ) -> Result<Vec<Bytes>> {
-    let (mut states, mut repeats, mut available) = (EncodedList::new(header), Repeats::new(), Ok(()));
+    let mut states = EncodedList::new(header);
+    let mut repeats = Repeats::new();
+    let mut available = Ok(());
     for id in request.transactional_ids {
         if !repeats.allows(&id) {
             continue;
@@ -148,7 +150,8 @@ fn transaction_state<B: IoBackend>(
     context: &RequestContext<B>,
     TransactionReport { summary, partitions, unmarked, .. }: &TransactionReport,
 ) -> TransactionState {
-    let (view, mut topics) = (context.view(), BTreeMap::<TopicName, BTreeSet<i32>>::new());
+    let view = context.view();
+    let mut topics = BTreeMap::<TopicName, BTreeSet<i32>>::new();
     for (topic, partition) in
         partitions.iter().chain(unmarked).filter_map(|raft_group| view.partition(*raft_group))
     {
@@ -213,7 +216,8 @@ async fn abort_in_partition<B: IoBackend>(
     topic: &TopicName,
     partition: i32,
 ) -> KafkaResult<()> {
-    let ((shard, raft_group), router) = (context.locate(topic, partition)?, context.router());
+    let (shard, raft_group) = context.locate(topic, partition)?;
+    let router = context.router();
     if marker.transaction_result {
         return Err(codes::INVALID_REQUEST);
     }

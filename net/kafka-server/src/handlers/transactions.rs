@@ -115,8 +115,9 @@ async fn add_partitions<B: IoBackend>(
     header: Header,
 ) -> AddPartitionsToTxnResponse {
     let id = request.v3_and_below_transactional_id.as_str();
-    let (authorized, mut partitions, mut topics) =
-        (context.check_transactional_id(header.api, id), BTreeSet::new(), Vec::new());
+    let authorized = context.check_transactional_id(header.api, id);
+    let mut partitions = BTreeSet::new();
+    let mut topics = Vec::new();
     let mut checked = authorized;
     for named in request.v3_and_below_topics {
         let topic = authorized.and_then(|()| {
@@ -160,10 +161,8 @@ async fn add_group<B: IoBackend>(
     header: Header,
 ) -> KafkaResult<()> {
     check_id_and_group(context, header.api, &request.transactional_id, &request.group_id)?;
-    let (id, producer) = (
-        Some(request.transactional_id.as_str().to_owned()),
-        producer_of(request.producer_id, request.producer_epoch),
-    );
+    let id = Some(request.transactional_id.as_str().to_owned());
+    let producer = producer_of(request.producer_id, request.producer_epoch);
     call_coordinator(
         context,
         header,
@@ -189,7 +188,8 @@ async fn stage_offsets<B: IoBackend>(
     header: Header,
 ) -> TxnOffsetCommitResponse {
     let authorized = check_id_and_group(context, header.api, &request.transactional_id, &request.group_id);
-    let (mut latest, mut topics) = (BTreeMap::new(), Vec::new());
+    let mut latest = BTreeMap::new();
+    let mut topics = Vec::new();
     for named in request.topics {
         let topic = authorized.and_then(|()| {
             context.authorized_topic(header.api, &TopicRef::Name(named.name.as_str().to_owned()))

@@ -52,7 +52,8 @@ pub(super) async fn describe_users<B: IoBackend>(
         is_repeated.entry(user.name).and_modify(|is_repeated| *is_repeated = true).or_default();
         context.pace(done).await;
     }
-    let (view, mut results) = (context.view(), EncodedList::new(header));
+    let view = context.view();
+    let mut results = EncodedList::new(header);
     if is_repeated.is_empty() {
         for user in view.security().users() {
             context.push(&mut results, description_of(user)).await;
@@ -87,7 +88,8 @@ pub(super) async fn alter_users<B: IoBackend>(
         by_user.entry(name).and_modify(|known| *known = Alteration::Repeated).or_insert(alteration);
         context.pace(done).await;
     }
-    let (authorized, mut results) = (authorize_user_admin(context, header), EncodedList::new(header));
+    let authorized = authorize_user_admin(context, header);
+    let mut results = EncodedList::new(header);
     for (name, alteration) in by_user {
         let KafkaError(code, message) = match &authorized {
             Ok(()) => alter_user(context, name, alteration).await.err().unwrap_or_default(),
@@ -113,8 +115,8 @@ async fn alter_user<B: IoBackend>(
         Alteration::Upsert(ScramCredentialUpsertion {
             mechanism, iterations, salt, salted_password, ..
         }) => {
-            let (mechanism, iterations) =
-                (mechanism_of(*mechanism)?, u32::try_from(*iterations).unwrap_or(0));
+            let mechanism = mechanism_of(*mechanism)?;
+            let iterations = u32::try_from(*iterations).unwrap_or(0);
             let credential = credential_from_salted_password(mechanism, salted_password, salt, iterations);
             (vec![credential.map_err(to_kafka)?], Vec::new())
         }

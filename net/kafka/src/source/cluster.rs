@@ -92,7 +92,8 @@ impl SourceRequest for Metadata<'_> {
             let broker = (from.0.i32()?, from.text()?, from.0.i32()?);
             from.skip_text().map(|_| broker)
         })?;
-        let (cluster, _controller) = (from.text()?, from.0.i32()?);
+        let cluster = from.text()?;
+        let _controller = from.0.i32()?;
         let topics = from.list(|from| {
             let mut topic = SourceTopic {
                 error: from.0.i16()?,
@@ -100,10 +101,13 @@ impl SourceRequest for Metadata<'_> {
                 id: if version >= 10 { from.0.uuid()? } else { Uuid::nil() },
                 is_internal: from.0.i8()? != 0,
                 partitions: from.list(|from| {
-                    let (_error, number, leader, leader_epoch) =
-                        (from.0.i16()?, from.0.i32()?, from.0.i32()?, from.0.i32()?);
-                    let (replicas, _isr, offline) =
-                        (from.count_brokers()?, from.count_brokers()?, from.count_brokers()?);
+                    let _error = from.0.i16()?;
+                    let number = from.0.i32()?;
+                    let leader = from.0.i32()?;
+                    let leader_epoch = from.0.i32()?;
+                    let replicas = from.count_brokers()?;
+                    let _isr = from.count_brokers()?;
+                    let offline = from.count_brokers()?;
                     Ok(SourcePartition {
                         number,
                         leader,
@@ -164,12 +168,16 @@ impl SourceRequest for DescribeConfigs<'_> {
 
     fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
         let setting = |from: &mut Decoder<'_>| {
-            let (key, value, _read_only, source) = (from.text()?, from.text()?, from.0.i8()?, from.0.i8()?);
+            let key = from.text()?;
+            let value = from.text()?;
+            let _read_only = from.0.i8()?;
+            let source = from.0.i8()?;
             let _synonyms = from.skip(1)?.list(|from| from.skip_text()?.skip_text()?.0.i8())?;
             Ok(SourceSetting { key, value, is_default: source == DEFAULT_CONFIG_SOURCE })
         };
         from.skip_throttle_time()?.list(|from| {
-            let (error, name) = (from.0.i16()?, from.skip_text()?.skip(1)?.text()?);
+            let error = from.0.i16()?;
+            let name = from.skip_text()?.skip(1)?.text()?;
             Ok((name, (error, from.list(setting)?)))
         })
     }
@@ -214,11 +222,15 @@ impl SourceRequest for DescribeAcls {
     fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
         let error = from.skip_throttle_time()?.0.i16()?;
         let resources = from.skip_text()?.list(|from| {
-            let (resource_type, name, pattern_type) = (from.0.i8()?, from.text()?, from.0.i8()?);
+            let resource_type = from.0.i8()?;
+            let name = from.text()?;
+            let pattern_type = from.0.i8()?;
             from.list(|from| {
                 from.0.charge(1, name.len())?;
-                let (principal, host, operation, permission) =
-                    (from.text()?, from.text()?, from.0.i8()?, from.0.i8()?);
+                let principal = from.text()?;
+                let host = from.text()?;
+                let operation = from.0.i8()?;
+                let permission = from.0.i8()?;
                 let acl = || {
                     Some(Acl {
                         resource_type: ResourceType::from_number(resource_type as u8)?,

@@ -32,7 +32,8 @@ impl SourceRequest for ListGroups {
 
     fn read(from: &mut Decoder<'_>, version: i16) -> Result<Self::Response> {
         let group = |from: &mut Decoder<'_>| {
-            let (name, protocol) = (from.text()?, from.text()?);
+            let name = from.text()?;
+            let protocol = from.text()?;
             let has_members = version >= 4 && !["Empty", "Dead"].contains(&from.text()?.as_str());
             Ok(SourceGroup { name, protocol, has_members })
         };
@@ -108,7 +109,9 @@ impl SourceRequest for OffsetFetch<'_> {
 
     fn read(from: &mut Decoder<'_>, version: i16) -> Result<Self::Response> {
         let offset = |from: &mut Decoder<'_>| {
-            let (partition, offset, _leader_epoch) = (from.0.i32()?, from.0.i64()?, from.0.i32()?);
+            let partition = from.0.i32()?;
+            let offset = from.0.i64()?;
+            let _leader_epoch = from.0.i32()?;
             Ok(GroupOffset { partition, offset, metadata: from.text()?, error: from.0.i16()? })
         };
         let group = |from: &mut Decoder<'_>| {
@@ -136,13 +139,15 @@ impl SourceRequest for ShareOffsets<'_> {
 
     fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
         let offset = |from: &mut Decoder<'_>| {
-            let (partition, offset, _leader_epoch, error) =
-                (from.0.i32()?, from.0.i64()?, from.0.i32()?, from.0.i16()?);
+            let partition = from.0.i32()?;
+            let offset = from.0.i64()?;
+            let _leader_epoch = from.0.i32()?;
+            let error = from.0.i16()?;
             from.skip_text().map(|_| GroupOffset { partition, offset, metadata: String::new(), error })
         };
         from.skip_throttle_time()?.list(|from| {
-            let (name, topics) =
-                (from.text()?, from.list(|from| Ok((from.text()?, from.skip(16)?.list(offset)?)))?);
+            let name = from.text()?;
+            let topics = from.list(|from| Ok((from.text()?, from.skip(16)?.list(offset)?)))?;
             let error = from.0.i16()?;
             from.skip_text().map(|_| (name, GroupOffsets { topics, error }))
         })

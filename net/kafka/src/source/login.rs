@@ -52,8 +52,9 @@ impl SourceRequest for SaslAuthenticate {
     }
 
     fn read(from: &mut Decoder<'_>, version: i16) -> Result<Self::Response> {
-        let (error, message, step) =
-            (from.0.i16()?, from.text()?, from.0.blob()?.unwrap_or_default().to_vec());
+        let error = from.0.i16()?;
+        let message = from.text()?;
+        let step = from.0.blob()?.unwrap_or_default().to_vec();
         Ok((error, message, step, if version >= 1 { from.0.i64()? } else { 0 }))
     }
 }

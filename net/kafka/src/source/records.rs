@@ -154,7 +154,8 @@ impl SourceRequest for LogStart<'_> {
     fn read(from: &mut Decoder<'_>, _: i16) -> Result<Self::Response> {
         // The response has one topic with one partition.
         let error = from.skip_throttle_time()?.skip(4)?.skip_text()?.skip(8)?.0.i16()?;
-        let (_timestamp, offset) = (from.0.i64()?, from.0.i64()?);
+        let _timestamp = from.0.i64()?;
+        let offset = from.0.i64()?;
         Ok((error, offset))
     }
 }

@@ -70,7 +70,8 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
     pub(super) async fn run(mut self) {
         while let Err(error) = self.fetch_all().await {
             self.session = Session::default();
-            let (members, all) = (std::mem::take(&mut self.members), self.reader.copies_at(self.broker));
+            let members = std::mem::take(&mut self.members);
+            let all = self.reader.copies_at(self.broker);
             if error.code != Code::Corrupt || members.is_empty() {
                 return all.iter().for_each(|(copy, _)| copy.fail(error.clone()));
             }
@@ -88,8 +89,8 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
     }
 
     async fn fetch_all(&mut self) -> Result<()> {
-        let (context, mut connection) =
-            (&self.reader.context, self.reader.source.connect_to(self.broker).await?);
+        let context = &self.reader.context;
+        let mut connection = self.reader.source.connect_to(self.broker).await?;
         while !context.is_closed.get() && self.update_members(&connection)? {
             let requested = RequestTime {
                 mono: context.now(),
@@ -182,7 +183,8 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
     fn update_members(&mut self, connection: &Connection<B>) -> Result<bool> {
         let mut wanted = self.reader.copies_at(self.broker);
         if let Some(isolated) = wanted.iter().position(|(copy, _)| copy.progress.borrow().is_isolated) {
-            (wanted, self.session.epoch) = (vec![wanted.swap_remove(isolated)], FINAL_EPOCH);
+            wanted = vec![wanted.swap_remove(isolated)];
+            self.session.epoch = FINAL_EPOCH;
         }
         let old = self.members.iter().map(|member| (Rc::as_ptr(&member.copy), member.route));
         if !old.eq(wanted.iter().map(|(copy, route)| (Rc::as_ptr(copy), *route))) {
@@ -272,17 +274,18 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
         self.session.id = response.session;
         self.session.epoch =
             if response.session == 0 { 0 } else { self.session.epoch.checked_add(1).unwrap_or(1) };
-        let (mut consumed, mut out_of_range) = (0, Vec::new());
+        let mut consumed = 0;
+        let mut out_of_range = Vec::new();
         for (name, id, partitions) in response.topics {
             let Some(index) = self.session.index.get(&(name, id)) else { continue };
             for (at, part) in
                 partitions.into_iter().filter_map(|part| Some((*index.get(&part.partition)?, part)))
             {
                 frame.advance(part.records.start - std::mem::replace(&mut consumed, part.records.end));
-                let (records, Member { copy, route, .. }) =
-                    (frame.split_to(part.records.len()), &self.members[at]);
-                let (has_records, is_out_of_range) =
-                    (!records.is_empty(), part.error == Code::OffsetOutOfRange.kafka());
+                let records = frame.split_to(part.records.len());
+                let Member { copy, route, .. } = &self.members[at];
+                let has_records = !records.is_empty();
+                let is_out_of_range = part.error == Code::OffsetOutOfRange.kafka();
                 is_unchanged[at] = false;
                 if is_out_of_range && copy.has_route(*route) {
                     out_of_range.push(at);

@@ -46,8 +46,8 @@ impl<B: IoBackend> PartitionCopy<B> {
         (mirror, topic): (&str, &str),
         link: &Arc<MirrorLink>,
     ) -> Rc<Self> {
-        let (state, mut progress) =
-            (pacer.context.shard.jobs().mirrors.committed(partition), Progress::default());
+        let state = pacer.context.shard.jobs().mirrors.committed(partition);
+        let mut progress = Progress::default();
         progress.start_at(if state.generation == link.generation { state.synced_at } else { link.since });
         Rc::new(PartitionCopy {
             context: pacer.context.clone(),
@@ -102,7 +102,8 @@ impl<B: IoBackend> PartitionCopy<B> {
 
     /// The partition's state; `None` until the copy has begun.
     fn state(&self) -> Result<Option<MirroredState>> {
-        let (link, end) = (self.link.borrow(), self.partition.log_end());
+        let link = self.link.borrow();
+        let end = self.partition.log_end();
         self.with_log(|log| match (log.state(), link.end_of(self.partition.number())) {
             (state, _) if state.generation == link.generation && state.copy_end.is_none() => Ok(Some(state)),
             (state, _) if state.generation >= link.generation => {
@@ -122,7 +123,8 @@ impl<B: IoBackend> PartitionCopy<B> {
     }
 
     pub(super) fn fetch_offset(&self) -> Result<Offset> {
-        let (progress, end) = (self.progress.borrow(), self.partition.log_end());
+        let progress = self.progress.borrow();
+        let end = self.partition.log_end();
         if progress.is_verified {
             return Ok(end.max(progress.source_start));
         }
@@ -138,7 +140,8 @@ impl<B: IoBackend> PartitionCopy<B> {
 
     /// Handles a fetch offset that the source has rejected, given its log start offset.
     pub(super) fn out_of_range(&self, offset: Offset, log_start: i64) -> Result<()> {
-        let (mut progress, log_start) = (self.progress.borrow_mut(), offset_of(log_start)?);
+        let mut progress = self.progress.borrow_mut();
+        let log_start = offset_of(log_start)?;
         progress.source_start = log_start;
         if offset < log_start {
             return Ok(());
@@ -170,15 +173,18 @@ impl<B: IoBackend> PartitionCopy<B> {
         )? {
             return Ok(());
         }
-        let (mut aborted, mut last_time) = (AbortedProducers::new(part.aborted), requested.wall);
-        let (mirrors, mut reached) =
-            (&self.context.shard.jobs().mirrors, if start == source_end { start } else { end });
+        let mut aborted = AbortedProducers::new(part.aborted);
+        let mut last_time = requested.wall;
+        let mirrors = &self.context.shard.jobs().mirrors;
+        let mut reached = if start == source_end { start } else { end };
         // A response is one snapshot of the source, so only records of earlier responses can miss their tombstones.
         let has_earlier_records = end > self.partition.log_start();
         while let Some(batch) = next_batch(&records).map_err(at_end)? {
-            let (offsets, bytes) = (batch.base_offset()..batch.next_offset(), batch.total_bytes());
-            let (is_aborted, has_gaps, epoch) =
-                (aborted.advance(&batch), batch.has_gaps(), batch.leader_epoch());
+            let offsets = batch.base_offset()..batch.next_offset();
+            let bytes = batch.total_bytes();
+            let is_aborted = aborted.advance(&batch);
+            let has_gaps = batch.has_gaps();
+            let epoch = batch.leader_epoch();
             // Some clients cannot skip the empty batches that Kafka's cleaner leaves.
             let has_records = !batch.is_control() && batch.record_count() > 0;
             let is_stored = has_records || (batch.is_control() && Decision::of_marker(&batch).is_some());
@@ -231,9 +237,11 @@ impl<B: IoBackend> PartitionCopy<B> {
         stable: Offset,
         first: Option<BatchView<'_>>,
     ) -> Result<bool> {
-        let (mut progress, end, now) =
-            (self.progress.borrow_mut(), self.partition.log_end(), self.context.now());
-        (progress.source_start, progress.is_isolated) = (log.start, false);
+        let mut progress = self.progress.borrow_mut();
+        let end = self.partition.log_end();
+        let now = self.context.now();
+        progress.source_start = log.start;
+        progress.is_isolated = false;
         progress.observe(log.end, stable, now);
         if log.end < end {
             let how = format!("ends at offset {} instead of {end}", log.end);
@@ -263,12 +271,14 @@ impl<B: IoBackend> PartitionCopy<B> {
 
     /// Prepares the log for a batch at `next`.
     fn prepare(&self, next: Offset, requested: RequestTime) -> Result<()> {
-        let (state, end, mut progress) =
-            (self.state()?, self.partition.log_end(), self.progress.borrow_mut());
+        let state = self.state()?;
+        let end = self.partition.log_end();
+        let mut progress = self.progress.borrow_mut();
         if next < end {
             return Err(self.diverged(&format!("has a batch at offset {next} that overlaps the copy")));
         }
-        let (start, generation) = (progress.source_start, self.link.borrow().generation);
+        let start = progress.source_start;
+        let generation = self.link.borrow().generation;
         let is_overtaken = start.min(next) > end;
         // A copy that began at offset 0 has missed the records below the source's log start, even if it is empty.
         let has_missed =
@@ -360,7 +370,8 @@ impl<B: IoBackend> PartitionCopy<B> {
 
     /// Completes a successful fetch, also one in which the source has reported no change.
     pub(super) fn confirm(&self, requested: RequestTime) -> Result<()> {
-        let (mut progress, end) = (self.progress.borrow_mut(), self.partition.log_end());
+        let mut progress = self.progress.borrow_mut();
+        let end = self.partition.log_end();
         if !progress.is_verified {
             return Ok(());
         }
@@ -376,7 +387,8 @@ impl<B: IoBackend> PartitionCopy<B> {
         };
         self.move_log_start(log_start.min(end))?;
         let Some(state) = state else {
-            let (generation, time) = (self.link.borrow().generation, progress.complete.at);
+            let generation = self.link.borrow().generation;
+            let time = progress.complete.at;
             // From now on, the copy of an empty partition must get all of its records.
             return match progress.source_end == Some(Offset(0)) {
                 true => self.with_log(|log| {

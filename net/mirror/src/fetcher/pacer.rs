@@ -78,7 +78,8 @@ impl<B: IoBackend> Pacer<B> {
 
     /// Waits until a batch may be appended.
     pub(super) async fn wait(&self, bytes: usize, is_backlog: bool) {
-        let (shard, backlog_rate) = (&self.context.shard, self.backlog_rate());
+        let shard = &self.context.shard;
+        let backlog_rate = self.backlog_rate();
         if self.slice_bytes.get() >= if backlog_rate > 0 { SLICE_BYTES_BESIDE_PRODUCERS } else { SLICE_BYTES }
         {
             self.slice_bytes.set(0);

@@ -114,12 +114,14 @@ impl Progress {
     }
 
     pub(super) fn disconnect(&mut self) {
-        (self.route, self.is_verified) = (None, false);
+        self.route = None;
+        self.is_verified = false;
         (self.tombstone_retention, self.epoch_end) = Default::default();
     }
 
     pub(super) fn start_at(&mut self, at: UnixMillis) {
-        (self.complete.at, self.stable.at) = (at, at);
+        self.complete.at = at;
+        self.stable.at = at;
     }
 
     /// Records a sign of a loss at the source. An election or a broker's start gives the same for a moment.
@@ -186,7 +188,8 @@ impl Progress {
                 }
             }
         }
-        (self.is_verified, self.was_truncated) = (true, false);
+        self.is_verified = true;
+        self.was_truncated = false;
         Ok(())
     }
 
@@ -207,7 +210,8 @@ impl Progress {
 
     /// Records a successful fetch, after which the copy ends at `end`.
     pub(super) fn confirm(&mut self, end: Offset, requested: RequestTime) {
-        (self.confirmed_at, self.fetch_wait) = (requested.mono, requested.wait);
+        self.confirmed_at = requested.mono;
+        self.fetch_wait = requested.wait;
         if end >= self.source_stable {
             self.may_skip = false;
             self.clear_problem();
@@ -217,7 +221,10 @@ impl Progress {
     }
 
     pub(super) fn clear_problem(&mut self) {
-        (self.problem, self.doubt, self.is_stopped, self.is_isolated) = (None, None, false, false);
+        self.problem = None;
+        self.doubt = None;
+        self.is_stopped = false;
+        self.is_isolated = false;
     }
 
     pub(super) fn describe(&self, report: &mut CopyReport, now: Mono, wall: UnixMillis) {

@@ -50,7 +50,8 @@ impl<'a, B: IoBackend> Scope<'a, B> {
 
     /// Whether an ACL is about such a resource.
     pub(super) fn contains(&self, acl: &Acl) -> bool {
-        let (name, is_prefixed) = (&acl.resource_name, acl.pattern_type == PatternType::Prefixed);
+        let name = &acl.resource_name;
+        let is_prefixed = acl.pattern_type == PatternType::Prefixed;
         let covers = |names: &BTreeSet<String>| {
             name == WILDCARD
                 || names.range(name.clone()..).next().is_some_and(|first| acl.matches_name(first))
@@ -181,7 +182,8 @@ pub(super) async fn add<B: IoBackend>(context: &Context<B>, acls: &[Acl]) -> Res
 }
 
 pub(super) async fn copy<B: IoBackend>(manager: &Manager<B>, dry_run: bool) -> Result<Plan> {
-    let (_turn, client) = (manager.take_turn().await?, manager.client());
+    let _turn = manager.take_turn().await?;
+    let client = manager.client();
     client.disconnect();
     let acls = async {
         let listed = list(&client).await?;

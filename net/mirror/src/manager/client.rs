@@ -148,7 +148,8 @@ impl<B: IoBackend> SourceClient<B> {
             .with_connection(None, async |connection| self.source.metadata(connection, None).await)
             .await?;
         self.idle.borrow_mut().retain(|broker, _| broker.is_none_or(|broker| self.source.has_broker(broker)));
-        let (coordinators, view) = (self.check_coordinators(&cluster, &topics), self.shard.view());
+        let coordinators = self.check_coordinators(&cluster, &topics);
+        let view = self.shard.view();
         let is_linked = |name: &str| {
             view.topic(name)
                 .and_then(|topic| topic.link.as_ref())
@@ -280,7 +281,8 @@ impl<B: IoBackend> SourceClient<B> {
 
     /// One bound of each partition of these topics, from their leaders.
     pub(super) async fn bounds(&self, bound: Bound, topics: &[&SourceTopic]) -> Bounds {
-        let (mut by_leader, mut found) = (BTreeMap::<_, BTreeMap<_, Vec<_>>>::new(), Bounds::default());
+        let mut by_leader = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+        let mut found = Bounds::default();
         for (topic, one) in
             topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)))
         {

@@ -124,7 +124,8 @@ pub(super) async fn alter<B: IoBackend>(manager: &Manager<B>, edit: MirrorEdit) 
     fn set<T>(field: &mut T, value: Option<T>) {
         value.into_iter().for_each(|value| *field = value);
     }
-    let (context, _turn) = (&manager.context, manager.take_turn().await?);
+    let context = &manager.context;
+    let _turn = manager.take_turn().await?;
     let (old, mut new) = (manager.mirror()?, manager.mirror()?);
     if old.phase == MirrorPhase::Promoted {
         return Err(refusal(format!("mirror {} is promoted, and copies nothing any more", old.name)));
@@ -172,8 +173,8 @@ pub(super) async fn alter<B: IoBackend>(manager: &Manager<B>, edit: MirrorEdit) 
 
 /// Stores the source's brokers whenever it has a new one, so that a restart does not depend on the bootstrap servers.
 pub(super) async fn remember_brokers<B: IoBackend>(manager: &Manager<B>) -> Result<()> {
-    let (Mirror { id, source, options, .. }, mut brokers) =
-        (manager.mirror()?, manager.client().source.addresses());
+    let Mirror { id, source, options, .. } = manager.mirror()?;
+    let mut brokers = manager.client().source.addresses();
     let stored = brokers.iter().filter(|broker| options.brokers.contains(broker)).count();
     if !manager.context.has_options() || stored >= brokers.len().min(BROKERS_REMEMBERED_MAX) {
         return Ok(());

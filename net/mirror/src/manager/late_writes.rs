@@ -43,7 +43,9 @@ impl LateWrites {
 
     /// An error is expected once the source is shut down. The findings then stay.
     pub(super) async fn run<B: IoBackend>(&self, manager: &Manager<B>) -> Result<()> {
-        let (view, client, now) = (manager.context.view()?, manager.client(), manager.context.wall());
+        let view = manager.context.view()?;
+        let client = manager.client();
+        let now = manager.context.wall();
         let is_over = manager.mirror()?.phase == MirrorPhase::Promoted;
         let is_watched = |link: &MirrorLink| {
             link.phase == LinkPhase::Promoted && (!is_over || now.0.saturating_sub(link.since.0) < WATCH_MS)
@@ -72,7 +74,8 @@ impl LateWrites {
                         .count(link.end_of(number)..ends.of(topic.name.as_str(), number).ok()?),
                 )
             });
-            let (name, records) = (topic.name.to_string(), beyond.sum());
+            let name = topic.name.to_string();
+            let records = beyond.sum();
             if records == 0 || self.records.borrow().get(&name) == Some(&records) {
                 continue;
             }

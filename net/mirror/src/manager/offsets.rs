@@ -109,7 +109,8 @@ impl OffsetSync {
         topics: &[Arc<Topic>],
         depth: Depth,
     ) -> Result<Rc<Outcome>> {
-        let (client, mut outcome) = (manager.client(), Outcome { is_read: true, ..Outcome::default() });
+        let client = manager.client();
+        let mut outcome = Outcome { is_read: true, ..Outcome::default() };
         let has_all_topics = topics.len() == manager.unpromoted()?.len();
         let reports = status::reports(&manager.context, topics, false).await?;
         // The offsets in a deleted or recreated topic say nothing about the copy.

@@ -113,7 +113,8 @@ impl<'a, B: IoBackend> Planner<'a, B> {
 
     /// Checks that every node can log in, and adds up their free space.
     async fn check_nodes(&mut self, source: &MirrorSource) -> Result<()> {
-        let (router, view) = (self.context.router()?, self.context.view()?);
+        let router = self.context.router()?;
+        let view = self.context.view()?;
         for node in view.nodes() {
             if node.offline {
                 self.note(Err(refusal(format!(
@@ -170,8 +171,8 @@ impl<'a, B: IoBackend> Planner<'a, B> {
 
     /// Returns the ACLs to add.
     async fn check_acls(&mut self, topics: &[&str]) -> Result<Vec<Acl>> {
-        let (listed, scope) =
-            (acls::list(self.client).await?, acls::Scope::read(self.context, self.client).await?);
+        let listed = acls::list(self.client).await?;
+        let scope = acls::Scope::read(self.context, self.client).await?;
         for topic in topics {
             if !listed.iter().any(|acl| acl.resource_type == ResourceType::Topic && acl.matches_name(topic)) {
                 self.differs(Some(topic), "no ACL: only super users have access, because Flumen has no allow.everyone.if.no.acl.found");
@@ -195,7 +196,8 @@ impl<'a, B: IoBackend> Planner<'a, B> {
             setting.key == "compression.type"
                 && !["producer", "uncompressed"].contains(&setting.value.as_str())
         });
-        let (name, view) = (Some(topic.name.as_str()), self.context.view()?);
+        let name = Some(topic.name.as_str());
+        let view = self.context.view()?;
         let size = self
             .sizes
             .get(topic.name.as_str())
@@ -208,7 +210,8 @@ impl<'a, B: IoBackend> Planner<'a, B> {
             bytes,
             is_estimate: size.is_none(),
         });
-        let ((settings, mut differences), replicas) = (translate(described)?, self.replicas()?);
+        let (settings, mut differences) = translate(described)?;
+        let replicas = self.replicas()?;
         if let Some(other) = topic.partitions.iter().find(|partition| partition.replicas as u64 != replicas) {
             differences.push(format!(
                 "replication factor {}: it becomes {replicas}, this cluster's default",
@@ -256,14 +259,16 @@ impl<'a, B: IoBackend> Planner<'a, B> {
             let start = async |connection: &mut Connection<B>| {
                 connection.call(&LogStart(&topic.name, partition.number)).await
             };
-            let (number, (_, offset)) =
-                (partition.number, self.client.with_connection(Some(partition.leader), start).await?);
+            let number = partition.number;
+            let (_, offset) = self.client.with_connection(Some(partition.leader), start).await?;
             let (part, bytes_read) =
                 self.client.fetch(topic, partition, Offset(offset.max(0) as u64), SAMPLE_BYTES).await?;
             check_code(part.error, "Read on the topic")?;
-            let (records, fits) = (&bytes_read[..], self.context.shard.largest_batch());
+            let records = &bytes_read[..];
+            let fits = self.context.shard.largest_batch();
             if let Some(batch) = next_batch(records)?.filter(|batch| batch.total_bytes() > fits) {
-                let (offset, bytes) = (batch.base_offset(), batch.total_bytes());
+                let offset = batch.base_offset();
+                let bytes = batch.total_bytes();
                 return Err(refusal(format!(
                     "the batch at offset {offset} has {bytes} bytes, and only {fits} fit here; raise journal_bytes"
                 )));
@@ -292,7 +297,8 @@ impl<'a, B: IoBackend> Planner<'a, B> {
     }
 
     fn finish(mut self, new: &NewMirror) -> Result<Plan> {
-        let (replicas, view) = (self.replicas()?, self.context.view()?);
+        let replicas = self.replicas()?;
+        let view = self.context.view()?;
         match (new.follow_users, new.acls || new.follow_acls) {
             (false, false) => self.differs(None, "users, quotas and, without --acls, ACLs are not copied"),
             (false, true) => self.differs(None, "users and quotas are not copied"),

@@ -108,12 +108,15 @@ pub(super) async fn promote<B: IoBackend>(
     names: &[String],
     accept_loss: bool,
 ) -> Result<Response> {
-    let (context, _turn) = (&manager.context, manager.take_turn().await?);
-    let (mirror, checked) = (manager.mirror()?, readiness(manager, names, accept_loss).await?);
+    let context = &manager.context;
+    let _turn = manager.take_turn().await?;
+    let mirror = manager.mirror()?;
+    let checked = readiness(manager, names, accept_loss).await?;
     if !causes(&checked).is_empty() && !accept_loss {
         return Err(refuse(&mirror.name, names, &checked));
     }
-    let (topics, mut with_loss) = (selected(manager, names)?, Vec::new());
+    let topics = selected(manager, names)?;
+    let mut with_loss = Vec::new();
     for (topic, link) in topics.iter().filter_map(|topic| Some((topic, topic.active_link()?))) {
         let is_complete =
             checked.as_ref().is_ok_and(|ready| !ready.blockers.contains_key(topic.name.as_str()));
@@ -205,7 +208,8 @@ async fn copy_offsets<B: IoBackend>(
 
 /// Copies the topics' last changes and offsets. An error blocks all of them.
 async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String], accept_loss: bool) -> Result<Readiness> {
-    let (context, extra_wait) = (&manager.context, extra_wait(manager));
+    let context = &manager.context;
+    let extra_wait = extra_wait(manager);
     manager.topics.run(manager, true).await?;
     if !accept_loss {
         Box::pin(manager.security.run(manager)).await;
@@ -255,8 +259,8 @@ fn of_offsets(offsets: &Outcome, topics: &[Arc<Topic>], depth: Depth) -> Blocker
 
 /// Finds the topics that have changed at the source during the checks. The log of a replaced leader only seems to be quiet.
 async fn last_changes<B: IoBackend>(manager: &Manager<B>, topics: &[Arc<Topic>]) -> Result<Blockers> {
-    let (all, reports) =
-        (manager.client().metadata().await?, status::reports(&manager.context, topics, false).await?);
+    let all = manager.client().metadata().await?;
+    let reports = status::reports(&manager.context, topics, false).await?;
     let find = |topic: &Arc<Topic>| {
         // Its offsets were not copied either.
         let Some(source) = all.source_of(topic) else {
@@ -286,9 +290,11 @@ async fn settle<B: IoBackend>(
     deadline: Mono,
     quiet_since: Option<Mono>,
 ) -> Result<Blockers> {
-    let (context, began) = (&manager.context, manager.context.now());
+    let context = &manager.context;
+    let began = manager.context.now();
     loop {
-        let (age_max, reports) = (context.now().since(began), status::reports(context, topics, false).await?);
+        let age_max = context.now().since(began);
+        let reports = status::reports(context, topics, false).await?;
         let quiet_min = quiet_since.map_or(QUIET, |since| QUIET.max(context.now().since(since)));
         let blockers = Blockers::from_iter(topics.iter().filter_map(|topic| {
             Some((topic.name.to_string(), status::blocker(topic, &reports, age_max, quiet_min)?))
@@ -303,7 +309,8 @@ async fn settle<B: IoBackend>(
 /// Records the promotions that all leaders have carried out. Returns a topic that is still waiting.
 pub(super) async fn complete<B: IoBackend>(manager: &Manager<B>) -> Result<Option<Arc<Topic>>> {
     let topics = Vec::from_iter(manager.unpromoted()?.into_iter().filter(|topic| !is_mirroring(topic)));
-    let (reports, mut waiting) = (status::reports(&manager.context, &topics, false).await?, None);
+    let reports = status::reports(&manager.context, &topics, false).await?;
+    let mut waiting = None;
     for (topic, link) in topics.iter().filter_map(|topic| Some((topic, topic.active_link()?))) {
         let promoted =
             topic.partitions.iter().map(|partition| reports[&partition.raft_group].as_ref().ok()?.promoted);

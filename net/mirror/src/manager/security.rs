@@ -91,7 +91,9 @@ impl SecuritySync {
         manager: &Manager<B>,
         topics: &[Arc<Topic>],
     ) -> Result<Vec<String>> {
-        let (view, mirror, mut notices) = (manager.context.view()?, manager.mirror()?, self.warnings());
+        let view = manager.context.view()?;
+        let mirror = manager.mirror()?;
+        let mut notices = self.warnings();
         if let all @ [(_, first), ..] = &self.latest.borrow().different[..] {
             notices.push(format!(
                 "{} ACLs, users or quotas of this cluster are not the source's, such as {first}; {} lists them",
@@ -113,7 +115,8 @@ impl SecuritySync {
     }
 
     pub(super) async fn run<B: IoBackend>(&self, manager: &Manager<B>) {
-        let (client, mut report) = (manager.client(), Report::default());
+        let client = manager.client();
+        let mut report = Report::default();
         if client.mirror.options.follows_acls {
             let result = Box::pin(rights::follow(manager, &client, &mut report)).await;
             report.note("ACLs", result);
@@ -135,7 +138,8 @@ impl SecuritySync {
 
     /// Makes the entries that both sides have the mirror's. With `all`, the others too, which deletes or replaces them.
     pub(super) async fn adopt<B: IoBackend>(&self, manager: &Manager<B>, all: bool) -> Result<Adoption> {
-        let (_turn, mirror) = (manager.take_turn().await?, manager.mirror()?);
+        let _turn = manager.take_turn().await?;
+        let mirror = manager.mirror()?;
         match mirror.phase {
             MirrorPhase::Running if !mirror.options.follows_acls && !mirror.options.follows_users => {
                 return Err(refusal(format!(

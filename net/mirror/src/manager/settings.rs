@@ -30,8 +30,10 @@ pub(super) fn translate((error, source): SourceSettings) -> Result<(TopicSetting
     check_code(error, "DescribeConfigs on the topic")?;
     let has =
         |key: &str, value: &str| source.iter().any(|setting| setting.key == key && setting.value == value);
-    let (is_queue, keeps_all) = (has("queue", "true"), has("cleanup.policy", ""));
-    let (mut settings, mut differences) = (TopicSettings::default(), Vec::new());
+    let is_queue = has("queue", "true");
+    let keeps_all = has("cleanup.policy", "");
+    let mut settings = TopicSettings::default();
+    let mut differences = Vec::new();
     for SourceSetting { key, value, is_default } in source.iter().take(SETTINGS_MAX) {
         let (key, mut differs) =
             (key.as_str(), |how: &str| differences.push(format!("{key:.80}={value:.80}: {how}")));
@@ -99,7 +101,8 @@ fn treatment(key: &str, value: &str) -> Option<&'static str> {
 
 /// The settings to apply to a topic that existed before its mirror, and a description of each conflict. A longer retention stays.
 pub(super) fn adopted(local: &TopicSettings, source: &TopicSettings) -> Result<(TopicSettings, Vec<String>)> {
-    let (mut settings, mut conflicts) = (while_mirrored(source)?, Vec::new());
+    let mut settings = while_mirrored(source)?;
+    let mut conflicts = Vec::new();
     let limits =
         |of: &TopicSettings| [of.retention_ms(), of.retention_bytes()].map(|limit| limit.unwrap_or(u64::MAX));
     let is_longer = |key: &str| {

@@ -171,8 +171,10 @@ impl Progress {
 
 /// The status of each topic, the stopped ones first.
 async fn of_topics<B: IoBackend>(manager: &Manager<B>, state: State) -> Result<Vec<TopicStatus>> {
-    let (context, mut topics) = (&manager.context, Vec::new());
-    let (view, reports) = (context.view()?, reports(context, &manager.unpromoted()?, false).await?);
+    let context = &manager.context;
+    let mut topics = Vec::new();
+    let view = context.view()?;
+    let reports = reports(context, &manager.unpromoted()?, false).await?;
     let gaps = gaps(context, &reports).await?;
     let age_max = QUIET.max(FETCH_WAITS_MAX * context.fetch_wait(&manager.client().source));
     for (topic, link) in view.topics_of_mirror(manager.id) {
@@ -202,10 +204,12 @@ pub(super) async fn of<B: IoBackend>(manager: &Manager<B>) -> Result<MirrorStatu
         MirrorPhase::Paused => State::Paused,
         MirrorPhase::Promoted => State::Promoted,
     };
-    let (topics, offsets, sync) =
-        (of_topics(manager, state).await?, manager.offsets.latest(), &manager.topics);
-    let (mut progress, mut blockers, mut warnings) =
-        (Progress::new(state), Vec::new(), manager.late_writes.warnings());
+    let topics = of_topics(manager, state).await?;
+    let offsets = manager.offsets.latest();
+    let sync = &manager.topics;
+    let mut progress = Progress::new(state);
+    let mut blockers = Vec::new();
+    let mut warnings = manager.late_writes.warnings();
     topics.iter().for_each(|topic| progress.add(&topic.progress));
     if state != State::Promoted
         && let Some(lag_ms) = sync.lag_ms(manager, mirror.options.created)

@@ -55,11 +55,13 @@ impl TopicSync {
     }
 
     async fn follow_all<B: IoBackend>(&self, manager: &Manager<B>, is_final: bool) -> Result<SourceView> {
-        let (round, client) = (self.rounds.replace(self.rounds.get() + 1), manager.client());
+        let round = self.rounds.replace(self.rounds.get() + 1);
+        let client = manager.client();
         if is_final || round.is_multiple_of(ROUNDS_PER_BROKER) {
             client.disconnect();
         }
-        let (metadata, view) = (client.metadata().await?, manager.context.view()?);
+        let metadata = client.metadata().await?;
+        let view = manager.context.view()?;
         let all = &metadata.topics;
         let period = if is_final { 1 } else { all.len().div_ceil(REFRESHED_PER_ROUND) };
         let is_due = |(at, source): &(usize, &SourceTopic)| {
@@ -76,8 +78,8 @@ impl TopicSync {
             })
         };
         let due = Vec::from_iter(all.iter().enumerate().filter(is_due).map(|(_, topic)| topic));
-        let (names, mut problems) =
-            (Vec::from_iter(due.iter().map(|topic| topic.name.as_str())), BTreeMap::new());
+        let names = Vec::from_iter(due.iter().map(|topic| topic.name.as_str()));
+        let mut problems = BTreeMap::new();
         let handle = async |at: usize, described| {
             if let Err(error) = async { follow(manager, due[at], translate(described)?.0).await }.await {
                 problems.insert(due[at].name.clone(), error.message);
@@ -99,9 +101,11 @@ async fn follow<B: IoBackend>(
     source_settings: TopicSettings,
 ) -> Result<()> {
     check_code(source.error, "Describe on the topic")?;
-    let (context, partitions) = (&manager.context, source.partitions.len() as u32);
-    let (controller, view, mut settings) =
-        (context.controller()?, context.view()?, while_mirrored(&source_settings)?);
+    let context = &manager.context;
+    let partitions = source.partitions.len() as u32;
+    let controller = context.controller()?;
+    let view = context.view()?;
+    let mut settings = while_mirrored(&source_settings)?;
     let mut link = MirrorLink {
         mirror: manager.id,
         generation: view.version(),
@@ -168,8 +172,8 @@ pub(super) async fn check_adoption<B: IoBackend>(
     let (since, ends) = origin.unwrap_or((context.wall(), Vec::new()));
     let reports = status::reports(context, std::slice::from_ref(local), false).await?;
     for (number, partition) in local.partitions.iter().enumerate() {
-        let (end, expected) =
-            (reports[&partition.raft_group].clone()?.end, ends.get(number).copied().unwrap_or_default());
+        let end = reports[&partition.raft_group].clone()?.end;
+        let expected = ends.get(number).copied().unwrap_or_default();
         let conflict = match end.cmp(&expected) {
             _ if number >= source.partitions.len() => "has more partitions than the source".to_owned(),
             std::cmp::Ordering::Equal => continue,

@@ -30,7 +30,9 @@ pub(super) async fn step<B: IoBackend>(
     from: Option<VerifyPosition>,
 ) -> Result<Verification> {
     manager.check_has_topics(names)?;
-    let (context, mirror, mut result) = (&manager.context, manager.mirror()?, Verification::default());
+    let context = &manager.context;
+    let mirror = manager.mirror()?;
+    let mut result = Verification::default();
     if mirror.phase == MirrorPhase::Paused {
         return Err(refusal(status::paused(&mirror.name)));
     }
@@ -38,8 +40,11 @@ pub(super) async fn step<B: IoBackend>(
     if from.is_none() && mirror.phase == MirrorPhase::Running {
         result.differences = Box::pin(compare_surroundings(manager, &is_named)).await?;
     }
-    let (client, view, from) = (manager.client(), context.view()?, from.unwrap_or_default());
-    let (source, deadline) = (client.metadata().await?, context.now().plus(STEP_TIME));
+    let client = manager.client();
+    let view = context.view()?;
+    let from = from.unwrap_or_default();
+    let source = client.metadata().await?;
+    let deadline = context.now().plus(STEP_TIME);
     let topics = view
         .topics_of_mirror(mirror.id)
         .map(|(topic, _)| topic)
@@ -49,7 +54,8 @@ pub(super) async fn step<B: IoBackend>(
     );
     let first =
         all.partition_point(|(topic, number)| (topic.name.as_str(), *number) < (&from.topic, from.partition));
-    (result.partitions, result.done) = (all.len() as u64, 1.0);
+    result.partitions = all.len() as u64;
+    result.done = 1.0;
     for (at, &(topic, number)) in all.iter().enumerate().skip(first) {
         let mut offsets =
             from.offsets.filter(|_| (topic.name.as_str(), number) == (&from.topic, from.partition));
@@ -143,8 +149,8 @@ async fn compare_settings<B: IoBackend>(
     topics: &[Arc<Topic>],
 ) -> Result<Vec<String>> {
     let topics = Vec::from_iter(topics.iter().filter(|topic| source.topic(topic.name.as_str()).is_some()));
-    let (names, mut differences) =
-        (Vec::from_iter(topics.iter().map(|topic| topic.name.as_str())), Vec::new());
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
+    let mut differences = Vec::new();
     let compare = async |at: usize, described| {
         // The round has reported an error.
         let Ok((expected, theirs)) =
@@ -171,7 +177,8 @@ async fn compare_settings<B: IoBackend>(
 async fn compare_bounds<B: IoBackend>(
     pair: &PartitionPair<'_, B>,
 ) -> Result<((Offset, Offset), Option<String>)> {
-    let (context, topic) = (pair.context, pair.topic);
+    let context = pair.context;
+    let topic = pair.topic;
     let only = SourceTopic {
         name: pair.source.name.clone(),
         partitions: vec![pair.source_partition],
@@ -179,15 +186,17 @@ async fn compare_bounds<B: IoBackend>(
     };
     let bound = async |bound| pair.client.bounds(bound, &[&only]).await.of(&only.name, pair.number);
     let mut local = pair.describe().await?;
-    let (start, stable, end) =
-        (bound(Bound::Start).await?, bound(Bound::Stable).await?, bound(Bound::End).await?);
+    let start = bound(Bound::Start).await?;
+    let stable = bound(Bound::Stable).await?;
+    let end = bound(Bound::End).await?;
     if let Some(link) = topic.link.as_ref().filter(|_| topic.active_link().is_none()) {
         let promoted = link.end_of(pair.number);
         let difference = (end != promoted)
             .then(|| format!("it was promoted at offset {promoted}, but the source ends at {end}"));
         return Ok(((start.max(local.log_start), stable.min(promoted)), difference));
     }
-    let (is_longer, deadline) = (local.end > end, context.now().plus(CATCH_UP_TIME));
+    let is_longer = local.end > end;
+    let deadline = context.now().plus(CATCH_UP_TIME);
     while local.end < stable
         && !local.is_stopped
         && Duration::from_millis(local.lag_ms) < CATCH_UP_TIME

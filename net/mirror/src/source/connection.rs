@@ -83,8 +83,8 @@ impl<B: IoBackend> Connection<B> {
     }
 
     async fn log_in(&mut self, credentials: Credentials) -> Result<()> {
-        let (mechanism, refused) =
-            (credentials.mechanism().name(), |message| Err(Error::new(Code::AuthenticationFailed, message)));
+        let mechanism = credentials.mechanism().name();
+        let refused = |message| Err(Error::new(Code::AuthenticationFailed, message));
         let (error, enabled) = self.call(&SaslHandshake(mechanism)).await?;
         if error != 0 {
             return refused(format!(
@@ -93,7 +93,8 @@ impl<B: IoBackend> Connection<B> {
             ));
         }
         let (mut exchange, first) = ClientExchange::start(&credentials, flumen_tls::random_bytes());
-        let (mut next, mut session_ms) = (Ok(Some(first)), 0);
+        let mut next = Ok(Some(first));
+        let mut session_ms = 0;
         while let Some(step) = next? {
             let (error, cause, challenge, lifetime_ms) = self.call(&SaslAuthenticate(step)).await?;
             session_ms = lifetime_ms;

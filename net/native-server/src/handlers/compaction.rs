@@ -18,7 +18,8 @@ pub(crate) async fn compact<B: IoBackend>(
     context: &RequestContext<B>,
     request: &CompactRequest,
 ) -> Result<CompactReply> {
-    let (mut calls, mut results) = (Calls::new(), BTreeMap::new());
+    let mut calls = Calls::new();
+    let mut results = BTreeMap::new();
     for partition in compacted_partitions(context, &request.topic, &request.partitions)? {
         match context.leader_of(&partition) {
             Ok(leader) => calls.entry(leader).or_default().push((partition.number, partition.raft_group)),

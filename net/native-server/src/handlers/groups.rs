@@ -180,7 +180,8 @@ pub(crate) async fn heartbeat<B: IoBackend>(
         assignor: None,
         owned: Some(request.owned.into_iter().map(|(topic, number)| (topic, vec![number])).collect()),
     };
-    let (response, view) = (context.router.call_coordinator(heartbeat).await?, context.shard.view());
+    let response = context.router.call_coordinator(heartbeat).await?;
+    let view = context.shard.view();
     // A topic that this node does not know yet is included in a later heartbeat response.
     let named = |(id, partitions)| {
         Some(AssignedTopic { name: view.topic_by_id(id)?.name.as_str().to_owned(), id, partitions })

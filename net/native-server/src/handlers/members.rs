@@ -21,7 +21,8 @@ pub(crate) async fn handle<B: IoBackend>(
 }
 
 async fn describe<B: IoBackend>(context: &RequestContext<B>, group: String) -> Result<DescribeMembersReply> {
-    let (router, groups) = (&context.router, || vec![group.clone()]);
+    let router = &context.router;
+    let groups = || vec![group.clone()];
     let classic = single_result(router.call_coordinator(DescribeGroups { groups: groups() }).await?)?;
     if let Ok(consumers) =
         single_result(router.call_coordinator(DescribeConsumerGroups { groups: groups() }).await?)
@@ -73,7 +74,9 @@ fn reply<B: IoBackend>(
     names: [&str; 3],
     all: impl ExactSizeIterator<Item = GroupMember>,
 ) -> DescribeMembersReply {
-    let ([state, protocol, assignor], count, mut bytes) = (names.map(str::to_owned), all.len() as u32, 0);
+    let [state, protocol, assignor] = names.map(str::to_owned);
+    let count = all.len() as u32;
+    let mut bytes = 0;
     let members = all.map_while(|mut member| {
         member
             .assignment

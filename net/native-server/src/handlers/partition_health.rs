@@ -37,7 +37,8 @@ pub(crate) async fn describe_gaps<B: IoBackend>(
     correlation: u32,
     request: DescribeGapsRequest,
 ) -> Result<Vec<Bytes>> {
-    let (view, mut calls) = (context.shard.view(), Calls::new());
+    let view = context.shard.view();
+    let mut calls = Calls::new();
     for partition in visible(context, &view, request.raft_groups)? {
         if let Ok(leader) = context.leader_of(partition) {
             calls.entry(leader).or_default().push((partition.raft_group, partition.raft_group));
@@ -57,7 +58,8 @@ pub(crate) async fn describe_health<B: IoBackend>(
     request: DescribeHealthRequest,
 ) -> Result<Vec<Bytes>> {
     let view = context.shard.view();
-    let (mut calls, mut partitions) = (Calls::new(), Vec::new());
+    let mut calls = Calls::new();
+    let mut partitions = Vec::new();
     for partition in visible(context, &view, request.raft_groups)? {
         match context.leader_of(partition) {
             Ok(leader) => calls.entry(leader).or_default().push((partition, partition.raft_group)),

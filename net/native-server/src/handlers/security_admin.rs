@@ -72,7 +72,8 @@ fn security_status<B: IoBackend>(
     context: &RequestContext<B>,
     tables: &SecurityTables,
 ) -> SecurityStatusReply {
-    let (view, security) = (context.shard.view(), context.access.node());
+    let view = context.shard.view();
+    let security = context.access.node();
     let tls = security.as_ref().and_then(|security| security.tls());
     let member = |node: &Node| {
         (node.id, node.addresses.as_ref().map(|addresses| addresses.native.to_string()).unwrap_or_default())

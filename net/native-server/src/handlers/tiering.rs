@@ -91,10 +91,14 @@ async fn commit<B: IoBackend>(context: &RequestContext<B>, command: Command) -> 
 }
 
 async fn check_nodes<B: IoBackend>(context: &RequestContext<B>, request: CheckStore) -> Vec<NodeStatus> {
-    let (backend, view, mut statuses) = (context.shard.backend(), context.shard.view(), Vec::new());
+    let backend = context.shard.backend();
+    let view = context.shard.view();
+    let mut statuses = Vec::new();
     let nodes = view.nodes().iter().filter(|node| node.state != NodeState::Lost);
     let calls = Vec::from_iter(nodes.map(|node| {
-        let (router, node, request) = (context.router.clone(), node.id, request.clone());
+        let router = context.router.clone();
+        let node = node.id;
+        let request = request.clone();
         let call = async move {
             // Only `tiering set` checks rights. `tiering status` reports an unreachable node at once.
             match request.checks_rights {

@@ -43,7 +43,8 @@ pub(crate) async fn alter_topic<B: IoBackend>(
     context: &RequestContext<B>,
     request: AlterTopicRequest,
 ) -> Result<MetadataVersion> {
-    let (name, changes) = (request.name, changes(request.settings)?);
+    let name = request.name;
+    let changes = changes(request.settings)?;
     let alter =
         AlterTopic { name: name.clone(), changes: changes.clone(), replace: false, validate_only: false };
     change_topic(context, &name, alter, TopicChange::Altered { changes: &changes, resets_others: false })

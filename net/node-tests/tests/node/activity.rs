@@ -22,7 +22,8 @@ pub struct NodeActivity {
 pub async fn activity(nodes: &Secured, id: u32) -> NodeActivity {
     let mut all = NodeActivity::default();
     for shard in 0..2 {
-        let (client, mut next) = (nodes.native_anonymous(id, shard).await, Some(0));
+        let client = nodes.native_anonymous(id, shard).await;
+        let mut next = Some(0);
         while let Some(from) = next {
             let page = client.call_node(&ActivityRequest { from }).await.unwrap();
             for entry in serde_json::Deserializer::from_slice(&page.entries).into_iter() {
@@ -63,7 +64,8 @@ fn duplicates_and_markers_are_no_records_and_a_recreated_topic_starts_at_zero() 
         let init = call(&kafka, 4, &Producer::named("a").init()).await;
         let producer =
             Producer { id: init.producer_id.0, epoch: init.producer_epoch, ..Producer::named("a") };
-        let (request, mut beyond) = (producer.produce("t", "k", "v"), fetch(&["t"], 0));
+        let request = producer.produce("t", "k", "v");
+        let mut beyond = fetch(&["t"], 0);
         for _ in 0..3 {
             call(&kafka, 12, &request).await;
         }
@@ -126,7 +128,8 @@ fn a_queue_counts_once_in_a_cluster_and_its_stages_and_elections_show() {
 
         nodes.kill(leader);
         nodes.backend.sleep(Duration::from_secs(10)).await;
-        let (mut sum, mut elections) = (TopicActivity::default(), 0);
+        let mut sum = TopicActivity::default();
+        let mut elections = 0;
         for id in followers() {
             let node = activity(nodes, id).await;
             sum.add(&node.topics["t"]);

@@ -204,7 +204,8 @@ fn a_lookup_by_time_names_the_record_whatever_its_batch_is_compressed_with() {
             }
             for number in 0..5 {
                 for record in [0, 1, 23, 49] {
-                    let (offset, time) = (50 * number + record, 10_000 * number + 10 * record);
+                    let offset = 50 * number + record;
+                    let time = 10_000 * number + 10 * record;
                     assert_eq!(client.offset_of(7, "packed", time).await, (0, offset, time));
                     assert_eq!(client.offset_of(7, "packed", (time - 9).max(0)).await, (0, offset, time));
                 }

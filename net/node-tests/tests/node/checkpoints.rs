@@ -18,7 +18,8 @@ fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
         partitions_per_shard_max: 10_000,
         ..Limits::simulation()
     };
-    let (world, config) = (MemWorld::new(), NodeConfig { limits, ..config(1) });
+    let world = MemWorld::new();
+    let config = NodeConfig { limits, ..config(1) };
     run_node(
         &world,
         1,
@@ -30,7 +31,8 @@ fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
             for raft_group in connection.create("quiet", partitions).await {
                 connection.produce(raft_group, &[&"x".repeat(record_bytes)]).await.unwrap();
             }
-            let (busy, large) = (connection.create("busy", 1).await[0], "x".repeat(256 << 10));
+            let busy = connection.create("busy", 1).await[0];
+            let large = "x".repeat(256 << 10);
             for _ in 0..128 {
                 let acked =
                     timeout(&backend, Duration::from_secs(10), connection.produce(busy, &[&large])).await;

@@ -242,7 +242,8 @@ fn topic_creation_returns_when_all_partitions_have_leaders() {
         }
         nodes.backend.sleep(Duration::from_secs(1)).await;
         let controller = nodes.leaders().await.0.unwrap();
-        let (client, request) = (nodes.connect(controller).await, create("orders", 6, -1));
+        let client = nodes.connect(controller).await;
+        let request = create("orders", 6, -1);
         let response: CreateTopicsResponse = client.call(Api::CreateTopics, 5, &request).await.unwrap();
         assert_eq!(response.topics[0].error_code, codes::NONE);
         assert_eq!(nodes.leaderless(controller).await, 0);
@@ -256,11 +257,14 @@ fn no_node_returns_an_older_committed_offset_than_was_acked() {
         nodes.commit("orders", 0, ("", -1)).await;
         // A request in flight to an isolated leader is lost silently.
         nodes.within.set(Duration::from_secs(10));
-        let (acked, reads, is_over) =
-            (Rc::new(Cell::new(0)), Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
+        let acked = Rc::new(Cell::new(0));
+        let reads = Rc::new(Cell::new(0));
+        let is_over = Rc::new(Cell::new(false));
         for node in 0..3 {
-            let (nodes, acked, reads, is_over) =
-                (nodes.clone(), acked.clone(), reads.clone(), is_over.clone());
+            let nodes = nodes.clone();
+            let acked = acked.clone();
+            let reads = reads.clone();
+            let is_over = is_over.clone();
             drop(nodes.backend.clone().spawn(async move {
                 while !is_over.get() {
                     let before: i64 = acked.get();

@@ -65,7 +65,8 @@ impl NativeClient {
     /// All records from an offset on. Their batches must be uncompressed.
     pub async fn stored(&self, raft_group: RaftGroupId, from: u64) -> Vec<Stored> {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-        let (mut stored, mut offset) = (Vec::new(), Offset(from));
+        let mut stored = Vec::new();
+        let mut offset = Offset(from);
         loop {
             let request =
                 FetchRequest { group: raft_group, offset, bytes_max: 64 * 1024, wait_ms: 0, bytes_min: 0 };

@@ -101,7 +101,8 @@ impl Watch {
                 path.display()
             );
         }
-        (self.folder, self.trash) = (folder, trash);
+        self.folder = folder;
+        self.trash = trash;
     }
 }
 
@@ -120,7 +121,8 @@ fn delete_under_load(packed: &[u8], seed: u64) -> bool {
         let topic = topics[0].id.to_string();
         let kept = connection.groups("kept").await[0];
         let writers = [doomed[0], doomed[1], kept].map(|raft_group| load(&backend, raft_group));
-        let (asked, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+        let asked = Arc::new(AtomicBool::new(false));
+        let done = Arc::new(AtomicBool::new(false));
         let watched = backend.spawn(watch(backend.clone(), topic, asked.clone(), done.clone()));
         backend.sleep(Duration::from_micros(4_000 + seed * 777)).await;
         asked.store(true, Ordering::Relaxed);
@@ -151,7 +153,8 @@ const LOAD: u64 = 40;
 /// Writes with several batches in flight until the topic is deleted or all are written. Counts the acks.
 fn load(backend: &MemHost, raft_group: RaftGroupId) -> Arc<AtomicU64> {
     let acked = Arc::new(AtomicU64::new(BEFORE));
-    let (count, backend) = (acked.clone(), backend.clone());
+    let count = acked.clone();
+    let backend = backend.clone();
     let own = backend.clone();
     drop(backend.spawn(async move {
         let connection = NativeClient::connect(&own, 0).await;

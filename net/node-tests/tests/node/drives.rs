@@ -163,11 +163,12 @@ fn shards_follow_the_free_space_and_an_impossible_expansion_changes_nothing() {
 #[test]
 fn a_full_drive_stops_only_its_own_partitions_and_gets_no_new_ones() {
     for (full, mount) in [(0, "/a"), (1, "/b")] {
-        let (world, other) = (MemWorld::new(), 1 - full);
+        let world = MemWorld::new();
+        let other = 1 - full;
         world.mount(mount, 80 * MIB);
         run(&world, "/a /b", async move |backend| {
-            let (partitions, client) =
-                (create(backend, "old", 2).await.1, NativeClient::connect(backend, full).await);
+            let partitions = create(backend, "old", 2).await.1;
+            let client = NativeClient::connect(backend, full).await;
             let mut acked = 0;
             while client.produce(partitions[usize::from(full)], &[&"x".repeat(50_000)]).await.is_ok() {
                 acked += 1;

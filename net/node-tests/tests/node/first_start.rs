@@ -27,7 +27,8 @@ fn a_port_in_use_is_reported_before_anything_is_written() {
     for taken in [NATIVE, KAFKA] {
         let world = MemWorld::new();
         let mut machine = MemMachine::new(world.clone(), 1);
-        let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(1)));
+        let seen = Arc::new(NodeEvents::default());
+        let handle = Arc::new(Handle::new(1));
         let mut all: Vec<Main<MemHost>> = mains(&mut machine, 1, with_kafka(1), seen.clone(), handle);
         let observer = seen.clone();
         all.push(Box::new(move |backend: MemHost| {
@@ -51,7 +52,8 @@ fn a_port_in_use_is_reported_before_anything_is_written() {
 fn a_port_that_a_killed_node_still_has_is_waited_for() {
     for taken in [NATIVE, KAFKA] {
         let mut machine = MemMachine::new(MemWorld::new(), 1);
-        let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(1)));
+        let seen = Arc::new(NodeEvents::default());
+        let handle = Arc::new(Handle::new(1));
         let mut all: Vec<Main<MemHost>> = mains(&mut machine, 1, with_kafka(1), seen.clone(), handle.clone());
         all.push(Box::new(move |backend: MemHost| {
             Box::pin(async move {
@@ -74,7 +76,8 @@ fn a_port_that_a_killed_node_still_has_is_waited_for() {
 fn the_extra_shards_of_an_interrupted_format_are_removed_by_the_next() {
     let world = MemWorld::new();
     let mut machine = MemMachine::new(world.clone(), 1).stop_after_polls(400);
-    let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(1)));
+    let seen = Arc::new(NodeEvents::default());
+    let handle = Arc::new(Handle::new(1));
     let all = mains(&mut machine, 1, config(4), seen.clone(), handle);
     machine.run(all).unwrap();
     let is_of = |shard: &str| world.files().iter().any(|(path, _)| path.starts_with(shard));

@@ -134,7 +134,8 @@ fn went_on(name: &str, before: &Listing, after: &Listing) {
         assert_eq!(before.topics[topic], after.topics[topic]);
         let now = &after.partitions[&(topic.clone(), *number)];
         let what = format!("{name}: partition {topic}/{number}");
-        let (was, is) = (up_to_corruption(&partition.records), up_to_corruption(&now.records));
+        let was = up_to_corruption(&partition.records);
+        let is = up_to_corruption(&now.records);
         assert_eq!(was.iter().zip(is).find(|(was, is)| was != is), None, "{what} keeps its records");
         let whole = partition.head.contains("Healthy") && was.len() == partition.records.len();
         let added = if whole { 3 } else { 0 };

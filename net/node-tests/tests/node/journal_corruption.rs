@@ -145,7 +145,8 @@ fn put_back(world: &MemWorld, files: &[(PathBuf, Vec<u8>)]) {
 /// Starts a node with two shards that must fail, and returns its error.
 fn refusal(world: &MemWorld, seed: u64) -> flumen_model::Error {
     let mut machine = MemMachine::new(world.clone(), seed);
-    let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(1)));
+    let seen = Arc::new(NodeEvents::default());
+    let handle = Arc::new(Handle::new(1));
     let mut all: Vec<Main<MemHost>> = mains(&mut machine, 1, config(2), seen.clone(), handle.clone());
     let observer = seen.clone();
     all.push(Box::new(move |backend: MemHost| {

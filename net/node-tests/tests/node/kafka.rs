@@ -62,8 +62,8 @@ fn fetch(topic: &str, partitions: i32, wait_ms: i32) -> FetchRequest {
 #[test]
 fn both_protocols_read_and_write_the_same_log() {
     on_a_node(|backend| async move {
-        let (native, kafka) =
-            (NativeClient::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
+        let native = NativeClient::connect(&backend, 0).await;
+        let kafka = KafkaClient::connect(&backend).await;
         let raft_group = native.create("faces", 1).await[0];
         let native = NativeClient::connect(&backend, 0).await;
         let owner = match native.produce(raft_group, &["native"]).await {
@@ -217,7 +217,8 @@ fn acks_0_has_no_response_and_a_failure_closes_the_connection() {
 #[test]
 fn a_fetch_over_all_cores_wakes_for_a_record_on_any() {
     on_a_node(|backend| async move {
-        let (reader, writer) = (KafkaClient::connect(&backend).await, KafkaClient::connect(&backend).await);
+        let reader = KafkaClient::connect(&backend).await;
+        let writer = KafkaClient::connect(&backend).await;
         reader.partitions("news").await;
         for partition in 0..4 {
             let mut request = fetch("news", 4, 60_000);
@@ -268,7 +269,8 @@ fn an_incremental_fetch_session_sends_only_changes_on_any_core() {
             wanted.session_epoch = 0;
             wanted.topics[0].partitions.retain(|part| part.partition == partition);
             let first: FetchResponse = client.call_version(Api::Fetch, FETCH, &wanted).await;
-            let (session, mut epochs) = (first.session_id, 1..);
+            let session = first.session_id;
+            let mut epochs = 1..;
             assert_eq!((first.responses.len(), session != 0), (1, true));
             let mut go_on = |topics| {
                 let request = FetchRequest::default().with_min_bytes(1).with_max_bytes(1 << 20);
@@ -334,11 +336,9 @@ fn the_ends_of_leader_epochs_are_found_after_a_restart() {
 fn a_large_request_that_stalls_does_not_block_others_for_long() {
     on_a_node(|backend| async move {
         // Connections go to the two cores by turns: the first and the third share one, and its memory.
-        let (liar, _other, client) = (
-            KafkaClient::connect(&backend).await,
-            KafkaClient::connect(&backend).await,
-            KafkaClient::connect(&backend).await,
-        );
+        let liar = KafkaClient::connect(&backend).await;
+        let _other = KafkaClient::connect(&backend).await;
+        let client = KafkaClient::connect(&backend).await;
         assert_eq!(client.partitions("large").await, 4);
         let announced = [&(1_900_000_u32).to_be_bytes()[..], &[0; 100_000]].concat();
         liar.send(announced).await;
@@ -359,7 +359,8 @@ fn topics_are_described_page_by_page() {
         for topic in ["a", "b", "c"] {
             assert_eq!(client.partitions(topic).await, 4);
         }
-        let (mut seen, mut cursor) = (Vec::new(), None);
+        let mut seen = Vec::new();
+        let mut cursor = None;
         loop {
             let request = DescribeTopicPartitionsRequest::default().with_response_partition_limit(5);
             let request = request.with_cursor(cursor.take());

@@ -65,7 +65,8 @@ fn a_record_costs_no_allocation_on_produce_and_push_and_a_batch_a_small_number()
         },
     );
     let counted = counted.lock().unwrap().clone();
-    let (one, many) = (counted[0] / BATCHES, counted[1] / BATCHES);
+    let one = counted[0] / BATCHES;
+    let many = counted[1] / BATCHES;
     println!(
         "allocations a batch, client and simulated host included: {one} of 1 record, {many} of 64 records"
     );

@@ -112,7 +112,8 @@ fn any_node_accepts_and_pushes_every_record_once_and_in_order_while_leaders_die(
         on_three(seed, |nodes| async move {
             nodes.connect(0, 0).await.create("t", 1).await;
             let leader = nodes.leader().await;
-            let (writes, reads) = ((leader + 1) % 3, (leader + 2) % 3);
+            let writes = (leader + 1) % 3;
+            let reads = (leader + 2) % 3;
             let got = subscribe(&nodes, reads).await;
             let writer = Writer::new(&nodes, writes).await;
             writer.write(&nodes, 100).await;

@@ -203,7 +203,8 @@ async fn finish(backend: MemHost, history: Shared) {
     let queue = queue(&backend).await;
     let connection = NativeClient::connect_newest(&backend, queue.1).await;
     let number = u64::MAX;
-    let (held, rng) = (Held::default(), Rng::with_salt(0, 0));
+    let held = Held::default();
+    let rng = Rng::with_salt(0, 0);
     let worker =
         Worker { backend: backend.clone(), queue, number, connection, history: history.clone(), held, rng };
     let until = backend.now().plus(Duration::from_secs(60));
@@ -256,10 +257,14 @@ fn no_record_is_skipped_or_processed_twice_across_kills_and_power_losses() {
     let first = env("FLUMEN_TORTURE_FIRST", 0);
     for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 12) {
         let _named = SeedReporter(seed);
-        let (world, history, mut rng) = (MemWorld::new(), Shared::default(), Rng::with_salt(seed, 1));
+        let world = MemWorld::new();
+        let history = Shared::default();
+        let mut rng = Rng::with_salt(seed, 1);
         const ROUNDS: u64 = 6;
         for round in 0..=ROUNDS {
-            let (is_last, shared, run) = (round == ROUNDS, history.clone(), rng.next_u64());
+            let is_last = round == ROUNDS;
+            let shared = history.clone();
+            let run = rng.next_u64();
             let polls = rng.skewed(200, 40_000);
             let client = move |backend: MemHost| async move {
                 match is_last {

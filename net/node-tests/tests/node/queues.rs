@@ -62,7 +62,8 @@ async fn committed(client: &KafkaClient, group: &str) -> i64 {
 fn a_topic_cannot_become_a_queue_if_its_dead_letter_topic_name_would_be_too_long() {
     on_a_node(|backend| async move {
         let native = NativeClient::connect(&backend, 0).await;
-        let (name, queue) = ("x".repeat(248), vec![("queue".to_owned(), "true".to_owned())]);
+        let name = "x".repeat(248);
+        let queue = vec![("queue".to_owned(), "true".to_owned())];
         let create = |settings| CreateTopicRequest { name: name.clone(), partitions: 1, settings };
         assert_eq!(native.call(&create(queue.clone())).await.unwrap_err().code, Code::InvalidName);
         native.call(&create(Vec::new())).await.unwrap();

@@ -214,7 +214,8 @@ fn a_multi_shard_fetch_completes_when_the_total_is_enough() {
     for seed in 0..3 {
         run((seed, 3, PROMPT), &late_messages(), |node| async move {
             let homes = create(&node, 3).await;
-            let (began, bytes) = (node.backend.now(), batch().len());
+            let began = node.backend.now();
+            let bytes = batch().len();
             let write = async {
                 for home in &homes {
                     node.backend.sleep(SECOND).await;

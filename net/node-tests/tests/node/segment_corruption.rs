@@ -117,7 +117,8 @@ fn run<F>(
         |machine| machine.poll_budget(50_000_000),
         |backend| async move {
             let connection = NativeClient::connect(&backend, 0).await;
-            let (orders, other) = (connection.groups("orders").await[0], connection.groups("other").await[0]);
+            let orders = connection.groups("orders").await[0];
+            let other = connection.groups("other").await[0];
             client(backend, connection, orders, other).await;
         },
     );
@@ -212,7 +213,8 @@ fn a_corrupt_segment_makes_its_partition_read_only_until_the_loss_is_accepted() 
     assert_eq!(repair(&world, 6).unwrap_err().code, Code::InvalidRequest, "there is nothing left to accept");
     assert!(is_whole(&checked(&world)));
     for seed in [7, 8] {
-        let (lost, end) = (lost.clone(), ORDERS + seed - 6);
+        let lost = lost.clone();
+        let end = ORDERS + seed - 6;
         run(&world, seed, move |_, connection, orders, _| async move {
             let (served, at) = read_up(&connection, orders).await;
             assert_eq!((served, at), (orders_without(&lost, end), None), "only the corrupt records are gone");
@@ -363,7 +365,8 @@ fn killed_while_found(world: &MemWorld, seed: u64, from: u64, polls: u64) -> (BT
 #[test]
 fn records_acked_while_corruption_is_detected_survive_kills_and_a_repair() {
     let world = filled();
-    let (mut acked, mut given_up) = (BTreeSet::new(), Vec::new());
+    let mut acked = BTreeSet::new();
+    let mut given_up = Vec::new();
     let (mut met, mut met_and_acked) = (0, 0);
     for round in 0..8 {
         let number = 5 + 13 * round;

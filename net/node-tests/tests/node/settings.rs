@@ -151,7 +151,8 @@ fn topic(topic: &str, pairs: &[(&str, &str)]) -> CreatableTopic {
 #[test]
 fn every_api_sets_the_cleanup_policy_and_returns_it_as_set() {
     on_a_node(|backend| async move {
-        let (admin, native) = (Admin::connect(&backend).await, NativeClient::connect(&backend, 0).await);
+        let admin = Admin::connect(&backend).await;
+        let native = NativeClient::connect(&backend, 0).await;
         let policy = async |topic| admin.setting(topic, POLICY).await;
         admin.create(topic("plain", &[("delete.retention.ms", "5")])).await;
         assert_eq!((policy("plain").await, enabled_features(&backend).await), (("delete".into(), 5), 0));
@@ -184,7 +185,8 @@ fn every_api_sets_the_cleanup_policy_and_returns_it_as_set() {
 fn a_topic_with_odd_compaction_settings_stays_alterable_and_is_compacted_only_once_they_are_valid() {
     on_a_node(|backend| async move {
         let admin = Admin::connect(&backend).await;
-        let (odd, compact) = (("max.compaction.lag.ms", "-1"), (POLICY, SET, Some("compact")));
+        let odd = ("max.compaction.lag.ms", "-1");
+        let compact = (POLICY, SET, Some("compact"));
         assert_eq!(admin.create(topic("new", &[odd, (POLICY, "compact")])).await.0, INVALID_CONFIG);
         assert_eq!(
             admin.create(topic("new", &[(POLICY, "compact")]).with_num_partitions(900_000)).await.0,
@@ -238,7 +240,8 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
         &world,
         node(&[(key, "2048"), ("retention.ms", "60000")], false),
         move |backend| async move {
-            let (admin, native) = (Admin::connect(&backend).await, NativeClient::connect(&backend, 0).await);
+            let admin = Admin::connect(&backend).await;
+            let native = NativeClient::connect(&backend, 0).await;
             admin.create(topic("follows", &[])).await;
             admin.create(topic("own", &[(key, "4096")])).await;
             assert_eq!(admin.setting("follows", key).await, ("2048".into(), 4));
@@ -250,7 +253,8 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
         },
     );
     run_incarnation(&world, node(&[(key, "8192")], false), move |backend| async move {
-        let (admin, native) = (Admin::connect(&backend).await, NativeClient::connect(&backend, 0).await);
+        let admin = Admin::connect(&backend).await;
+        let native = NativeClient::connect(&backend, 0).await;
         assert_eq!(admin.setting("follows", key).await, ("8192".into(), 4));
         assert_eq!(admin.setting("follows", "retention.ms").await, ("604800000".into(), 5));
         assert_eq!(admin.setting("own", key).await, ("4096".into(), 1), "its own value stays");
@@ -269,7 +273,8 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
 #[test]
 fn kafkas_internal_topics_cannot_be_created() {
     on_a_node(|backend| async move {
-        let (admin, native) = (Admin::connect(&backend).await, NativeClient::connect(&backend, 0).await);
+        let admin = Admin::connect(&backend).await;
+        let native = NativeClient::connect(&backend, 0).await;
         for reserved in ["__consumer_offsets", "__transaction_state"] {
             assert_eq!(admin.want(reserved).await, 3);
             let (code, message) = admin.create(topic(reserved, &[])).await;
@@ -321,7 +326,8 @@ fn brokers_of_one_node_show_each_partition_and_their_disk_once() {
     run_incarnation(&MemWorld::new(), node(&[], true), |backend| async move {
         let brokers = [Admin::connect_to(&backend, PORT).await, Admin::connect_to(&backend, PORT + 1).await];
         brokers[0].want("spread").await;
-        let (mut seen, mut disks) = (Vec::new(), 0);
+        let mut seen = Vec::new();
+        let mut disks = 0;
         for broker in &brokers {
             let request = DescribeLogDirsRequest::default().with_topics(None);
             let response: DescribeLogDirsResponse = broker.0.call(Api::DescribeLogDirs, &request).await;

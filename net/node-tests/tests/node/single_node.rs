@@ -231,7 +231,8 @@ fn a_failed_flush_in_the_page_cache_costs_no_record_that_is_read_or_acked_after_
         let script = move |backend: MemHost| async move {
             let machine = shared.machine("node", [10, 0, 0, 1].into());
             let start = async || {
-                let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(1)));
+                let seen = Arc::new(NodeEvents::default());
+                let handle = Arc::new(Handle::new(1));
                 let config = NodeConfig { native: machine.address(9644), ..config(1) };
                 let process = machine.start(|machine| mains(machine, 1, config, seen.clone(), handle));
                 assert!(shared.until(Duration::from_secs(30), || seen.ready.get().is_some()).await);

@@ -55,7 +55,8 @@ impl Fixture {
 
     /// Writes ten records a second, and returns the last offset.
     async fn write(&self, seconds: u64, bytes: usize) -> Offset {
-        let (backend, mut last) = (&self.nodes.backend, Offset(0));
+        let backend = &self.nodes.backend;
+        let mut last = Offset(0);
         for _ in 0..10 * seconds {
             let mut batch = BatchBuilder::new(2 * bytes + KIB, Compression::None).unwrap();
             batch.append(UnixMillis(backend.wall_ms()), Some(b"key"), Some(&vec![b'x'; bytes]), &[]).unwrap();
@@ -161,8 +162,8 @@ fn the_files_of_a_compacted_topic_are_never_recycled() {
 fn slow_creation_allocation_and_fsync_of_segments_delay_no_ack() {
     on_node(true, "delete", async |node| {
         let mut faults = Faults::default();
-        (faults.disk.slow, faults.disk.slow_max) =
-            (Rate::per_million(1_000_000).on(&["/t/"]), Duration::from_secs(1));
+        faults.disk.slow = Rate::per_million(1_000_000).on(&["/t/"]);
+        faults.disk.slow_max = Duration::from_secs(1);
         node.disk().set_faults(faults);
         node.write(10, 20 * KIB).await;
         assert!(node.kib_in(".log") > 1_024, "segments have rolled");

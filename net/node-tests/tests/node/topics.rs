@@ -254,8 +254,8 @@ fn the_further_of_two_concurrent_trims_wins_in_either_commit_order() {
             config(1),
             |machine| machine,
             move |backend| async move {
-                let (connection, other) =
-                    (NativeClient::connect(&backend, 0).await, NativeClient::connect(&backend, 0).await);
+                let connection = NativeClient::connect(&backend, 0).await;
+                let other = NativeClient::connect(&backend, 0).await;
                 let raft_group = create(&connection, "t", &[]).await;
                 for _ in 0..9 {
                     append(&connection, raft_group, batch_at(&[1], 30_000)).await;
@@ -287,8 +287,8 @@ fn a_trim_while_the_disk_is_read_ends_no_subscription_that_is_beyond_it() {
     });
     // Nothing is in memory now.
     run_one(&world, 2, |backend| async move {
-        let (connection, other) =
-            (NativeClient::connect(&backend, 0).await, NativeClient::connect(&backend, 0).await);
+        let connection = NativeClient::connect(&backend, 0).await;
+        let other = NativeClient::connect(&backend, 0).await;
         let raft_group = connection.groups("t").await[0];
         let subscribe =
             SubscribeRequest { group: raft_group, offset: Offset(0), credit_bytes: 1 << 20, handle: 1 };
@@ -395,8 +395,8 @@ fn a_trim_while_a_time_is_looked_up_is_no_reason_to_refuse_the_lookup() {
     });
     // Nothing is in memory now: a lookup takes several reads.
     run_one(&world, 7, |backend| async move {
-        let (connection, other) =
-            (NativeClient::connect(&backend, 0).await, NativeClient::connect(&backend, 0).await);
+        let connection = NativeClient::connect(&backend, 0).await;
+        let other = NativeClient::connect(&backend, 0).await;
         let raft_group = connection.groups("t").await[0];
         for before in 1..BATCHES {
             other.send(request(1, &TrimRequest { group: raft_group, before_offset: Offset(before) })).await;
@@ -420,8 +420,8 @@ fn a_waiting_fetch_completes_with_enough_bytes_or_at_its_timeout() {
         config(1),
         |machine| machine,
         |backend| async move {
-            let (connection, producer) =
-                (NativeClient::connect(&backend, 0).await, NativeClient::connect(&backend, 0).await);
+            let connection = NativeClient::connect(&backend, 0).await;
+            let producer = NativeClient::connect(&backend, 0).await;
             let raft_group = create(&connection, "t", &[("retention.ms", "-1")]).await;
             let one = batch(&["v"]).len() as u32;
             let began = backend.now();
@@ -501,11 +501,13 @@ fn a_second_node_on_a_directory_is_refused_and_the_first_keeps_running() {
     let world = MemWorld::new();
     let mut machine = MemMachine::new(world.clone(), 8).poll_budget(5_000_000);
     let (first, second) = (Arc::new(NodeEvents::default()), Arc::new(NodeEvents::default()));
-    let (handle, other) = (Arc::new(Handle::new(1)), Arc::new(Handle::new(1)));
+    let handle = Arc::new(Handle::new(1));
+    let other = Arc::new(Handle::new(1));
     let mut all: Vec<Main<MemHost>> = mains(&mut machine, 1, config(1), first.clone(), handle.clone());
     let elsewhere = NodeConfig { native: "127.0.0.1:9700".parse().unwrap(), ..config(1) };
     let late = mains(&mut machine, 1, elsewhere, second.clone(), other).remove(0);
-    let (observer, refused) = (first.clone(), second.clone());
+    let observer = first.clone();
+    let refused = second.clone();
     all.push(Box::new(move |backend: MemHost| {
         Box::pin(async move {
             while observer.ready.get().is_none() {

@@ -212,9 +212,11 @@ impl Client {
                     );
                     for partition in &topic.partitions {
                         let part = model.parts.entry(partition.group.0).or_default();
-                        (part.shard, part.bounded) = (partition.shard.0, known.bounded);
+                        part.shard = partition.shard.0;
+                        part.bounded = known.bounded;
                     }
-                    (known.state, known.groups) = (TopicState::Live, groups);
+                    known.state = TopicState::Live;
+                    known.groups = groups;
                 }
                 (Some(known), None) => {
                     assert_ne!(known.state, TopicState::Live, "topic {name} is gone");
@@ -479,7 +481,8 @@ impl Client {
 
     async fn create(&mut self) {
         let name = format!("t{}", self.rng.below(4));
-        let (partitions, bounded) = (1 + self.rng.below(3) as u32, self.rng.below(3) > 0);
+        let partitions = 1 + self.rng.below(3) as u32;
+        let bounded = self.rng.below(3) > 0;
         let mut settings = vec![("retention.ms", "-1"), ("segment.bytes", "262144")];
         if bounded {
             settings.push(("retention.bytes", "600000"));
@@ -555,7 +558,8 @@ impl Client {
                 let part = &mut self.model.lock().unwrap().parts;
                 let part = part.get_mut(&group).unwrap();
                 part.position_asked += 1 + self.rng.below(9);
-                let (raft_group, offset) = (RaftGroupId(group), Offset(part.position_asked));
+                let raft_group = RaftGroupId(group);
+                let offset = Offset(part.position_asked);
                 positions.push(Position { group: raft_group, offset, leader_epoch: 0, metadata: "m".into() });
             }
         }

@@ -128,7 +128,8 @@ impl Fixture {
 
     /// What a native client of the first release reads from an offset on.
     async fn committed(&self, from: u64) -> Vec<String> {
-        let (mut all, mut offset) = (Vec::new(), Offset(from));
+        let mut all = Vec::new();
+        let mut offset = Offset(from);
         loop {
             let request = flumen_wire::FetchRequest {
                 group: self.partition,

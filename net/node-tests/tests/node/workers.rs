@@ -171,7 +171,8 @@ fn each_record_has_one_worker_and_accepted_records_stay_gone_after_a_restart() {
 fn records_are_released_immediately_on_disconnect_and_otherwise_when_their_lock_expires() {
     on_a_node(&MemWorld::new(), |backend| async move {
         let queue = queue(&backend, &[("queue.lock.ms", "2000"), ("queue.retry.ms", "0")], 2).await;
-        let (gone, silent) = (Worker::new(&backend, queue, 1).await, Worker::new(&backend, queue, 2).await);
+        let gone = Worker::new(&backend, queue, 1).await;
+        let silent = Worker::new(&backend, queue, 2).await;
         assert_eq!((gone.acquire_one(0).await, silent.acquire_one(0).await), (Some((0, 1)), Some((1, 1))));
         let next = Worker::new(&backend, queue, 3).await;
         assert_eq!(next.acquire_one(0).await, None);
@@ -215,7 +216,8 @@ fn a_waiting_worker_gets_a_new_record_immediately_and_stats_count_records_by_sta
         let queue = queue(&backend, &[], 0).await;
         let worker = Worker::new(&backend, queue, 1).await;
         let producer = NativeClient::connect(&backend, queue.1).await;
-        let (mine, raft_group) = (backend.clone(), queue.0);
+        let mine = backend.clone();
+        let raft_group = queue.0;
         drop(backend.spawn(async move {
             mine.sleep(Duration::from_secs(1)).await;
             producer.produce(raft_group, &["0", "1", "2"]).await.unwrap();

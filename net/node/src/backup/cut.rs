@@ -88,7 +88,8 @@ impl Cut {
         earlier: &Snapshots,
     ) -> Result<Cut> {
         let [offsets, metadata] = INTERNAL.map(|id| later.remove(&id).expect("it was requested"));
-        let (offsets, metadata) = (offsets?, metadata?);
+        let offsets = offsets?;
+        let metadata = metadata?;
         let machine = Metadata::restore(&metadata.machine)?;
         let view = machine.view();
         later.extend(
@@ -195,7 +196,8 @@ async fn read_held_one_by_one(
     raft_groups: &[RaftGroupId],
 ) -> Result<Vec<Bytes>> {
     let token = source.hold_markers(MARKER_HOLD_MS_MAX).await?;
-    let (until, mut snapshots) = (backend.now().plus(Duration::from_millis(MARKER_HOLD_MS_MAX)), Vec::new());
+    let until = backend.now().plus(Duration::from_millis(MARKER_HOLD_MS_MAX));
+    let mut snapshots = Vec::new();
     for raft_group in raft_groups.iter().take_while(|_| backend.now() < until) {
         snapshots.push(source.snapshot(*raft_group).await.unwrap_or_default());
     }

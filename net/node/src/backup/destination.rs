@@ -64,7 +64,8 @@ impl<'a, B: IoBackend> Destination<'a, B> {
 
     /// Makes what was written the state that a node starts from.
     pub(super) async fn commit(self, moment: UnixMillis, missing: usize) -> Result<()> {
-        let (backend, data) = (self.backend, &self.config.data);
+        let backend = self.backend;
+        let data = &self.config.data;
         let label = Label { moment: Some(moment), missing, ..self.previous };
         let journals = journal_specs(data, &self.superblock, &self.config.limits);
         match self.is_staged() {

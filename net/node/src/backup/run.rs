@@ -47,7 +47,8 @@ impl<'a, B: IoBackend> Run<'a, B> {
     }
 
     async fn copy_cuts(&mut self, mut view: MetadataView) -> Result<BackupOutcome> {
-        let (backend, mut cuts) = (self.destination.backend, 0);
+        let backend = self.destination.backend;
+        let mut cuts = 0;
         loop {
             self.source.hold(self.copied_ends(&view)).await;
             let moment = UnixMillis(backend.wall_ms());
@@ -72,7 +73,8 @@ impl<'a, B: IoBackend> Run<'a, B> {
         let committed = Offsets::restore(&offsets.machine)?;
         self.check_tiered(&machine.view(), &partitions)?;
         let alone = machine.to_standalone(superblock.directory_id, superblock.shards);
-        let (view, metadata) = (alone.view(), RaftGroupState { machine: alone.snapshot(), ..metadata });
+        let view = alone.view();
+        let metadata = RaftGroupState { machine: alone.snapshot(), ..metadata };
         transactional
             .retain(|id| view.partition(*id).is_some_and(|(topic, _)| topic.settings.is_compacted()));
         self.source.compacted = transactional;
@@ -90,7 +92,8 @@ impl<'a, B: IoBackend> Run<'a, B> {
         for shard in shards {
             shard.apply_metadata(&view).await;
         }
-        let (mut missing, mut ends) = (Vec::new(), BTreeMap::new());
+        let mut missing = Vec::new();
+        let mut ends = BTreeMap::new();
         for (raft_group, snapshot) in self.plan(&view, partitions) {
             let (topic, partition) =
                 view.partition(raft_group).expect("the cut has the metadata's partitions");
@@ -149,7 +152,8 @@ impl<'a, B: IoBackend> Run<'a, B> {
             })
         };
         self.source.expect_records(partitions.iter().map(new_records).fold(0, u64::saturating_add));
-        let (mut ordered, outdated) = (Vec::from_iter(partitions), std::mem::take(&mut self.outdated));
+        let mut ordered = Vec::from_iter(partitions);
+        let outdated = std::mem::take(&mut self.outdated);
         ordered.sort_by_cached_key(|(id, snapshot)| {
             let is_idle = snapshot.as_ref().is_ok_and(|one| one.next_offset <= self.destination.end_of(*id));
             let kind = view

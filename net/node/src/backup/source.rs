@@ -66,7 +66,8 @@ impl<'a, B: IoBackend> HoldingSource<'a, B> {
                 drop(self.source.compacted_records(*raft_group, DEFER_COMPACTION).await);
             }
         }
-        let (now, low_disks) = (self.backend.now(), held.unwrap_or_default());
+        let now = self.backend.now();
+        let low_disks = held.unwrap_or_default();
         self.next_renewal =
             now.plus((now.since(began) * 10).clamp(RENEWAL_INTERVAL_MIN, RENEWAL_INTERVAL_MAX));
         self.has_given_way |= !low_disks.is_empty();

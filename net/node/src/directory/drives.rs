@@ -58,9 +58,12 @@ pub(super) async fn verify_one<B: IoBackend>(
     index: usize,
     generation: u32,
 ) -> Result<()> {
-    let (count, first, path) = (superblock.layout.directories(), paths[0].display(), &paths[index]);
+    let count = superblock.layout.directories();
+    let first = paths[0].display();
+    let path = &paths[index];
     let invalid = |message| Error::new(Code::InvalidSetting, message);
-    let (names, shown) = (list(backend, path).await?, path.display());
+    let names = list(backend, path).await?;
+    let shown = path.display();
     if index < count && is_marked(&names, superblock, index, generation) {
         return Ok(());
     }
@@ -95,7 +98,8 @@ pub(super) async fn verify_one<B: IoBackend>(
 }
 
 fn check_count(paths: &[PathBuf], superblock: &Superblock) -> Result<()> {
-    let (count, first) = (superblock.layout.directories(), paths[0].display());
+    let count = superblock.layout.directories();
+    let first = paths[0].display();
     if paths.len() >= count {
         return Ok(());
     }
@@ -189,7 +193,8 @@ pub(super) async fn claim<B: IoBackend>(
     paths: &[PathBuf],
     superblock: &Superblock,
 ) -> Result<Vec<Lock>> {
-    let (from, mut locks) = (superblock.layout.directories(), Vec::new());
+    let from = superblock.layout.directories();
+    let mut locks = Vec::new();
     check_unused(backend, paths, from).await?;
     for (index, path) in paths.iter().enumerate().skip(from) {
         let write_failed = |error| failed("failed to write to", path, &error);

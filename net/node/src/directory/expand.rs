@@ -44,7 +44,8 @@ pub async fn expand<B: IoBackend>(
             format!("{} is a backup; start a node on it once, and then expand it", data.display()),
         ));
     }
-    let (known, wanted) = (old.layout.directories(), data.all().len());
+    let known = old.layout.directories();
+    let wanted = data.all().len();
     let locks = drives::open(backend, &data.all()[..known.min(wanted)], &old).await?;
     let shards = shards.unwrap_or((usize::from(old.shards) * wanted / known).try_into().unwrap_or(u16::MAX));
     if (shards, wanted) == (old.shards, known) {
@@ -79,7 +80,8 @@ pub(super) async fn lay_out<B: IoBackend>(
         );
         return Err(Error::new(Code::InvalidSetting, message));
     }
-    let (locks, mut free) = (drives::claim(backend, data.all(), old).await?, Vec::new());
+    let locks = drives::claim(backend, data.all(), old).await?;
+    let mut free = Vec::new();
     discard_extra_shards(backend, data, old, limits).await?;
     for path in data.all() {
         free.push(backend.space(path).await.map_err(|error| failed("failed to stat", path, &error))?.free);

@@ -27,9 +27,11 @@ pub async fn replace_drive<B: IoBackend>(
 ) -> Result<Vec<ShardId>> {
     let (_lock, superblock) = lock_node(backend, data).await?;
     check_position(data, index, &superblock)?;
-    let (path, shards) = (&data.all()[index], Vec::from_iter(superblock.shards_in(index)));
+    let path = &data.all()[index];
+    let shards = Vec::from_iter(superblock.shards_in(index));
     let records = DriveRecords::read(backend, data.all()).await?;
-    let (old, names) = (records.state(index), list(backend, path).await?);
+    let old = records.state(index);
+    let names = list(backend, path).await?;
     let is_done = old.generation > 0
         && !old.has_failed
         && drives::is_marked(&names, &superblock, index, old.generation);
@@ -73,9 +75,12 @@ pub async fn retry_drive<B: IoBackend>(
 ) -> Result<Vec<ShardId>> {
     let (_lock, superblock) = lock_node(backend, data).await?;
     check_position(data, index, &superblock)?;
-    let (path, shards) = (&data.all()[index], Vec::from_iter(superblock.shards_in(index)));
-    let (records, names) = (DriveRecords::read(backend, data.all()).await?, list(backend, path).await?);
-    let (current, last) = (records.state(index).generation, records.last_generation(index));
+    let path = &data.all()[index];
+    let shards = Vec::from_iter(superblock.shards_in(index));
+    let records = DriveRecords::read(backend, data.all()).await?;
+    let names = list(backend, path).await?;
+    let current = records.state(index).generation;
+    let last = records.last_generation(index);
     let mounted =
         (0..=last).rfind(|one| drives::is_marked(&names, &superblock, index, *one)).unwrap_or(current);
     drives::verify_one(backend, data.all(), &superblock, index, mounted).await?;

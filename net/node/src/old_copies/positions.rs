@@ -154,7 +154,8 @@ impl PositionExchange {
 
     /// The latest positions of each other node.
     pub(super) fn save_recent(&self) -> Vec<u8> {
-        let (mut out, mut latest) = (Vec::new(), self.remembered.clone());
+        let mut out = Vec::new();
+        let mut latest = self.remembered.clone();
         latest.extend(self.recent.clone());
         put_by_node(&mut out, &latest);
         out.put_u32_le(crc32c::crc32c(&out));

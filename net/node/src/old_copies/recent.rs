@@ -40,7 +40,8 @@ impl<'a, B: IoBackend> RecentPositions<'a, B> {
     }
 
     async fn save(&mut self) {
-        let (backend, data) = (&self.check.backend, &self.check.context.config.data);
+        let backend = &self.check.backend;
+        let data = &self.check.context.config.data;
         let next = self.check.exchange.borrow().save_recent();
         let written = match &self.saved {
             saved if *saved == next => return,
@@ -54,7 +55,8 @@ impl<'a, B: IoBackend> RecentPositions<'a, B> {
     }
 
     async fn update_warnings(&mut self) {
-        let (check, paths) = (self.check, self.check.context.config.data.all());
+        let check = self.check;
+        let paths = self.check.context.config.data.all();
         let behind = std::mem::take(&mut check.exchange.borrow_mut().behind_recent);
         for drive in check.drives_of(&behind) {
             if self.warned.insert(drive, false).is_none() {

@@ -67,13 +67,16 @@ pub(super) async fn find<B: IoBackend>(
     raft_group: RaftGroupId,
     lost: &[(Offset, Offset)],
 ) -> Result<Vec<InDoubtTransaction>> {
-    let (partition, log) = (shard.partition(raft_group)?, shard.log().raft_group(raft_group));
+    let partition = shard.partition(raft_group)?;
+    let log = shard.log().raft_group(raft_group);
     let segments = log.as_ref().and_then(|log| log.segments());
     let Some(segments) = segments.filter(|_| partition.has_transactions() && !lost.is_empty()) else {
         return Ok(Vec::new());
     };
-    let (mut scan, mut lost) = (MarkerScan::default(), lost.iter().peekable());
-    let (mut next, end) = (partition.remote().local_start(), segments.end_offset());
+    let mut scan = MarkerScan::default();
+    let mut lost = lost.iter().peekable();
+    let mut next = partition.remote().local_start();
+    let end = segments.end_offset();
     while segments.after_loss(next) < end {
         let runs =
             segments.read(shard.backend(), shard.log().budget(), next, end, BACKFILL_CHUNK_BYTES).await?;

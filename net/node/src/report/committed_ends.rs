@@ -17,8 +17,10 @@ pub(super) async fn request<B: IoBackend>(
     shard: &Shard<B>,
     topics: &BTreeSet<TopicId>,
 ) -> Vec<((TopicId, PartitionNumber), Offset)> {
-    let (backend, view) = (shard.backend(), shard.view());
-    let (mut by_leader, mut pacer) = (BTreeMap::<_, (Vec<_>, Vec<_>)>::new(), ScanPacer::new(backend));
+    let backend = shard.backend();
+    let view = shard.view();
+    let mut by_leader = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
+    let mut pacer = ScanPacer::new(backend);
     for topic in topics.iter().filter_map(|id| view.topic_by_id(*id)) {
         pacer.pause().await;
         for partition in topic.partitions.iter() {
@@ -29,9 +31,11 @@ pub(super) async fn request<B: IoBackend>(
             }
         }
     }
-    let (mut calls, mut ends) = (Vec::new(), Vec::new());
+    let mut calls = Vec::new();
+    let mut ends = Vec::new();
     for ((node, shard), (keys, raft_groups)) in by_leader {
-        let (timer, call) = (backend.clone(), router.call_node(node, shard, CommittedEnds(raft_groups)));
+        let timer = backend.clone();
+        let call = router.call_node(node, shard, CommittedEnds(raft_groups));
         calls.push((keys, backend.spawn(async move { timeout(&timer, TIMEOUT, call).await })));
     }
     for (keys, call) in calls {

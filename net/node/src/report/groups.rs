@@ -33,7 +33,8 @@ pub(super) async fn add<B: IoBackend>(
     // A snapshot: commits go on meanwhile.
     let all = coordinator.offsets.with(Offsets::clone);
     report.groups_count = all.len();
-    let (mut pacer, mut topics) = (ScanPacer::new(backend), BTreeSet::new());
+    let mut pacer = ScanPacer::new(backend);
+    let mut topics = BTreeSet::new();
     for (name, subscription) in all.subscriptions().take(GROUPS_SHOWN_MAX) {
         report.groups.push(of_group(&view, (name.as_str(), subscription), &mut topics, &mut pacer).await);
     }
@@ -51,7 +52,8 @@ async fn of_group<B: IoBackend>(
     topics: &mut BTreeSet<TopicId>,
     pacer: &mut ScanPacer<'_, B>,
 ) -> GroupReport {
-    let (mut offsets, mut committed) = (Vec::new(), BTreeMap::<TopicId, BTreeSet<PartitionNumber>>::new());
+    let mut offsets = Vec::new();
+    let mut committed = BTreeMap::<TopicId, BTreeSet<PartitionNumber>>::new();
     for (topic, number, entry) in subscription.offsets() {
         if offsets.len() % PAUSE_EVERY_OFFSETS == 0 {
             pacer.pause().await;
@@ -68,7 +70,8 @@ async fn of_group<B: IoBackend>(
     topics.extend(committed.keys());
     // A consumer group reads every partition of its topics. A subscription may have chosen some.
     let is_group = subscription.generation().is_some_and(|generation| !generation.protocol_type.is_empty());
-    let (mut uncommitted, mut partitions) = (Vec::new(), 0);
+    let mut uncommitted = Vec::new();
+    let mut partitions = 0;
     for (topic, numbers) in
         committed.iter().filter_map(|(id, numbers)| Some((view.topic_by_id(*id)?, numbers)))
     {
@@ -87,7 +90,8 @@ async fn remote_ends<B: IoBackend>(
     topics: &BTreeSet<TopicId>,
 ) -> Vec<PartitionEnd> {
     let view = shard.view();
-    let (mut by_leader, mut pacer) = (BTreeMap::<_, Vec<_>>::new(), ScanPacer::new(backend));
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+    let mut pacer = ScanPacer::new(backend);
     for topic in topics.iter().filter_map(|id| view.topic_by_id(*id)) {
         pacer.pause().await;
         for partition in topic.partitions.iter().filter(|one| one.on(shard.node()).is_none()) {

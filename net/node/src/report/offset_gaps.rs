@@ -20,7 +20,8 @@ pub(super) async fn request<B: IoBackend>(
     remote: &[PartitionEnd],
 ) -> BTreeMap<(TopicId, PartitionNumber), OffsetGaps> {
     let short = remote.iter().filter(|one| !OffsetGaps::may_be_in(one.log_start..one.high_watermark));
-    let (view, short) = (shard.view(), BTreeSet::from_iter(short.map(|one| (one.topic, one.number))));
+    let view = shard.view();
+    let short = BTreeSet::from_iter(short.map(|one| (one.topic, one.number)));
     let keys = topics.iter().filter_map(|id| view.topic_by_id(*id)).flat_map(|topic| {
         topic.partitions.iter().map(|partition| (partition.raft_group, (topic.id, partition.number)))
     });

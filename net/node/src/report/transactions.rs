@@ -19,10 +19,11 @@ pub struct TransactionMetrics {
 
 impl TransactionMetrics {
     pub(super) async fn of<B: IoBackend>(shard: &Shard<B>) -> Option<TransactionMetrics> {
-        let (offsets, mut metrics) = (&shard.group_coordinator()?.offsets, TransactionMetrics::default());
+        let offsets = &shard.group_coordinator()?.offsets;
+        let mut metrics = TransactionMetrics::default();
         if offsets.is_serving() {
-            let (all, now) =
-                (offsets.with(|offsets| offsets.transactions().clone()), shard.time().corrected_time());
+            let all = offsets.with(|offsets| offsets.transactions().clone());
+            let now = shard.time().corrected_time();
             metrics.ids = all.count() as u64;
             for transaction in all.active().flat_map(|(_, state)| state.transactions()) {
                 metrics.open += 1;

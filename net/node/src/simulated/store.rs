@@ -131,7 +131,8 @@ impl ObjectStore for StoreAccess {
         {
             return Box::pin(async { Err("the quota is exceeded".to_owned()) });
         }
-        let (key, bytes) = (key.to_owned(), Bytes::from(parts.concat()));
+        let key = key.to_owned();
+        let bytes = Bytes::from(parts.concat());
         request(self.0, move |objects, fault, _| {
             assert!(objects.get(&key).is_none_or(|old| *old == bytes), "{key} is never changed");
             objects.extend((fault != Some(StoreFault::LostWrite)).then_some((key, bytes)));
@@ -166,7 +167,8 @@ impl ObjectStore for StoreAccess {
     }
 
     fn list(&self, _: &str, folder: &str, after: &str) -> StoreFuture<Vec<(String, u64)>> {
-        let (folder, after) = (folder.to_owned(), after.to_owned());
+        let folder = folder.to_owned();
+        let after = after.to_owned();
         request(self.0, move |objects, _, _| {
             Some(
                 names_in(objects, &folder)

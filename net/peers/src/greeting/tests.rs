@@ -55,7 +55,8 @@ fn foreign_protocols_are_recognized_by_their_first_bytes() {
 #[test]
 fn both_sides_choose_the_newest_common_version() {
     let (old, mut new) = (link(1, 1), link(1, 2));
-    (new.version_min, new.version_max) = (1.into(), 7.into());
+    new.version_min = 1.into();
+    new.version_max = 7.into();
     assert_eq!((old.negotiate(&new), new.negotiate(&old)), (Ok(1), Ok(1)));
 }
 
@@ -68,14 +69,16 @@ fn errors_of(one: &Greeting, two: &Greeting) -> [String; 2] {
 #[test]
 fn each_side_says_which_one_to_upgrade() {
     let (old, mut new) = (link(1, 1), link(1, 2));
-    (new.version_min, new.version_max) = (5.into(), 7.into());
+    new.version_min = 5.into();
+    new.version_max = 7.into();
     let [at_old, at_new] = errors_of(&old, &new);
     assert!(
         at_old.ends_with("upgrade this node") && at_new.ends_with("upgrade the other node"),
         "{at_old} {at_new}"
     );
     let mut new = link(1, 2);
-    (new.features_needed, new.features_known) = (4.into(), 7.into());
+    new.features_needed = 4.into();
+    new.features_known = 7.into();
     let [at_old, at_new] = errors_of(&old, &new);
     assert!(at_old.contains("0x4: upgrade this node") && at_new.contains("0x4: upgrade the other node"));
     new.features_needed = 0.into();

@@ -10,7 +10,8 @@ const ALWAYS: Rate = Rate { per_million: 1_000_000, max: None };
 /// Injects faults only into connections to this node's port.
 fn inject_faults(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFaults)) {
     let mut faults = Faults::default();
-    (faults.net.hit_per_million, faults.net.ports) = (1_000_000, vec![to.listener.address().port()]);
+    faults.net.hit_per_million = 1_000_000;
+    faults.net.ports = vec![to.listener.address().port()];
     set(&mut faults.net);
     backend.world().set_faults(faults);
 }
@@ -71,7 +72,8 @@ fn cut_and_heal(seed: u64, set: impl Fn(&mut NetFaults) + Send + 'static) {
         // However long the outage, the link reconnects promptly.
         backend.sleep(Duration::from_secs(600)).await;
         heal(&backend);
-        let (start, before) = (backend.now(), two.recorder.messages.borrow().len());
+        let start = backend.now();
+        let before = two.recorder.messages.borrow().len();
         until(&backend, "messages flow again", || {
             one.send(two, [heartbeat(3)]);
             two.recorder.messages.borrow()[before..].iter().any(|(_, message)| message.from() == ReplicaId(3))
@@ -95,7 +97,8 @@ fn a_black_hole_is_noticed_and_heals() {
 fn refused_and_lost_connects_are_retried_forever() {
     (0..10).for_each(|seed| {
         cut_and_heal(seed, |net| {
-            (net.reset, net.refused_connect) = (ALWAYS, Rate::per_million(500_000));
+            net.reset = ALWAYS;
+            net.refused_connect = Rate::per_million(500_000);
             net.lost_connect = ALWAYS;
         });
     });

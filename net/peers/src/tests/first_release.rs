@@ -55,7 +55,8 @@ fn its_greeting_is_understood_until_the_cluster_needs_more() {
 fn its_messages_round_trip_unchanged() {
     let sent = bytes(FRAME);
     let Ok(Next::Complete(received)) = frame::next(&mut BytesMut::from(&sent[..])) else { panic!("a frame") };
-    let (mut again, mut count) = (FrameBuilder::new(Vec::new()), 0);
+    let mut again = FrameBuilder::new(Vec::new());
+    let mut count = 0;
     let on_message = |raft_group, message: Message| {
         again.add(raft_group, &message);
         count += 1;

@@ -142,7 +142,8 @@ fn a_connection_goes_to_the_core_of_its_target_shard() {
         Box::pin(async move {
             let from_listener = backend.receiver(from_listener).await;
             let done = backend.sender(done).await;
-            let (roster, ears) = (Rc::new(Roster::new(me, None)), Rc::new(Recorder::default()));
+            let roster = Rc::new(Roster::new(me, None));
+            let ears = Rc::new(Recorder::default());
             roster.set_members([(
                 NodeId(1),
                 Member { directory: me.directory, is_replacement: false, addresses: vec![LOOPBACK] },
@@ -217,8 +218,8 @@ fn a_shard_with_few_links_keeps_an_idle_one_open() {
 #[test]
 fn a_node_of_an_earlier_release_gets_no_node_heartbeats() {
     run(2, |backend| async move {
-        let (nodes, sent) =
-            (cluster(&backend, 3).await, Heartbeat { token: 7, echo: 9, positions: "abc".into() });
+        let nodes = cluster(&backend, 3).await;
+        let sent = Heartbeat { token: 7, echo: 9, positions: "abc".into() };
         nodes[2].roster.set_me(Identity { features_known: Heartbeat::FEATURE, ..nodes[2].roster.me() });
         nodes[1..].iter().for_each(|to| nodes[0].links.send_heartbeat(to.id, sent.clone()));
         backend.sleep(Duration::from_secs(1)).await;

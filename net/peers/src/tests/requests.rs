@@ -10,7 +10,8 @@ const MIB: usize = 1 << 20;
 
 fn inject_faults(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFaults)) {
     let mut faults = Faults::default();
-    (faults.net.hit_per_million, faults.net.ports) = (1_000_000, vec![to.listener.address().port()]);
+    faults.net.hit_per_million = 1_000_000;
+    faults.net.ports = vec![to.listener.address().port()];
     set(&mut faults.net);
     backend.world().set_faults(faults);
 }
@@ -45,7 +46,9 @@ fn each_request_gets_a_response_or_a_disconnect() {
             let nodes = cluster(&backend, 2).await;
             let [one, two] = &nodes[..] else { panic!("two") };
             inject_faults(&backend, two, |net| net.reset = Rate::per_million(30_000));
-            let (mut open, mut lost, mut seen) = (Vec::new(), 0, (0, 0));
+            let mut open = Vec::new();
+            let mut lost = 0;
+            let mut seen = (0, 0);
             for number in 0..600_u64 {
                 if number == 500 {
                     backend.world().set_faults(Faults::default());

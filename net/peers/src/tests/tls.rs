@@ -85,9 +85,12 @@ async fn relay(one: impl Stream, other: impl Stream, seen: &RefCell<Vec<u8>>) {
 
 /// Starts a TCP proxy to a node, which may drop TLS connections. Returns its address and all that passes through.
 async fn proxy(backend: &MemBackend, to: &MemNode, drops_tls: bool) -> (SocketAddr, Rc<RefCell<Vec<u8>>>) {
-    let (listener, target) = (backend.listen(PRIVATE).await.unwrap(), to.listener.address());
-    let (address, seen) = (listener.local_addr(), Rc::<RefCell<Vec<u8>>>::default());
-    let (task, record) = (backend.clone(), seen.clone());
+    let listener = backend.listen(PRIVATE).await.unwrap();
+    let target = to.listener.address();
+    let address = listener.local_addr();
+    let seen = Rc::<RefCell<Vec<u8>>>::default();
+    let task = backend.clone();
+    let record = seen.clone();
     drop(backend.spawn(async move {
         while let Ok(caller) = listener.accept().await {
             let first_bytes = read_first_bytes(&caller).await.unwrap();
@@ -132,7 +135,8 @@ fn connections_of_every_purpose_work_between_secured_and_unsecured_nodes() {
                 let nodes = [node(&backend, 1, first).await, node(&backend, 2, second).await];
                 share_members(&nodes);
                 let [one, two] = &nodes;
-                let (address, cluster) = (two.listener.address(), identity(1).cluster.unwrap());
+                let address = two.listener.address();
+                let cluster = identity(1).cluster.unwrap();
                 two.listener.set_inquiry_handler(async |_, request| request.to_vec());
                 assert_eq!(link(&backend, one, two).await, Ok(first.is_some() && second.is_some()));
                 assert_eq!(introduce(&backend, &one.roster, address).await, Ok(identity(2)));
@@ -244,7 +248,8 @@ fn a_certificate_of_the_same_ca_does_not_make_a_node() {
         assert!(error.message.contains("peer-secret"), "{error}");
 
         // Its holder cannot relay the proofs between two nodes.
-        let (listener, tls) = (backend.listen(PRIVATE).await.unwrap(), security(&ca, "other").tls);
+        let listener = backend.listen(PRIVATE).await.unwrap();
+        let tls = security(&ca, "other").tls;
         let relaying = async {
             let caller = listener.accept().await.unwrap();
             let caller: Link<_> =

@@ -112,7 +112,8 @@ impl<B: IoBackend> Router<B> {
         check_produced(bytes, bytes_max)?;
         // Boxed to keep the state out of every connection's task.
         let validator = Box::pin(self.validate_compressed(&batch, needs_keys, due_after)).await?;
-        let (scheduled, keyless) = (validator.scheduled_jobs(), validator.into_keyless());
+        let scheduled = validator.scheduled_jobs();
+        let keyless = validator.into_keyless();
         if let Some(jobs) = scheduled {
             stamp_scheduled(bytes, jobs);
         }
@@ -178,7 +179,8 @@ impl<B: IoBackend> Router<B> {
 
     /// Does steps for one time slice at most. Returns whether the batch has proved valid.
     fn run_slice(&self, validator: &mut CompressedValidator<'_>) -> Result<bool> {
-        let (mut used, mut last) = (Duration::ZERO, self.backend.now());
+        let mut used = Duration::ZERO;
+        let mut last = self.backend.now();
         let mut result = Ok(false);
         while used < TIME_SLICE && result == Ok(false) {
             result = validator.step();

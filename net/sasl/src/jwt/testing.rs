@@ -45,7 +45,10 @@ impl TestIssuer {
 
     /// A token for a user.
     pub fn token(&self, user: &str, expiry: UnixMillis) -> String {
-        let (issuer, audience, user, expiry) = (Self::ISSUER, Self::AUDIENCE, json!(user), expiry.0 / 1000);
+        let issuer = Self::ISSUER;
+        let audience = Self::AUDIENCE;
+        let user = json!(user);
+        let expiry = expiry.0 / 1000;
         let claims = format!(r#"{{"iss":"{issuer}","aud":"{audience}","sub":{user},"exp":{expiry}}}"#);
         self.sign(&format!(r#"{{"alg":"EdDSA","kid":"{}"}}"#, self.id), &claims)
     }

@@ -109,7 +109,8 @@ fn claims_are_checked_with_thirty_seconds_of_skew() {
 #[test]
 fn unusable_keys_are_skipped_and_sloppy_encodings_are_accepted() {
     let vectors = vectors();
-    let (rsa, token) = (&vectors["keys"][0], vectors["tokens"]["RS256"].as_str().unwrap());
+    let rsa = &vectors["keys"][0];
+    let token = vectors["tokens"]["RS256"].as_str().unwrap();
     let with = |name: &str, value: Value| {
         let mut key = rsa.clone();
         key[name] = value;
@@ -152,7 +153,8 @@ fn an_unknown_key_requests_a_refresh_which_replaces_the_keys_unless_it_fails() {
 
 #[test]
 fn an_unknown_key_is_final_only_after_a_successful_refresh_that_began_after_the_token_arrived() {
-    let (old, token) = (TestIssuer::new(1), TestIssuer::new(2).token("app", UnixMillis(2_000_000)));
+    let old = TestIssuer::new(1);
+    let token = TestIssuer::new(2).token("app", UnixMillis(2_000_000));
     let verifier = old.verifier();
     verifier.begin_refresh();
     let refresh = verifier.next_refresh();

@@ -24,7 +24,8 @@ impl<'a> ClientFirst<'a> {
         let message = bounded_text(message)?;
         let (authorization_id, bare) = gs2::split(NAME, message)?;
         let mut attributes = Attributes::new(bare);
-        let (user, nonce) = (gs2::unescape(attributes.text('n')?), attributes.text('r')?);
+        let user = gs2::unescape(attributes.text('n')?);
+        let nonce = attributes.text('r')?;
         gs2::check_authorization_id(&authorization_id, &user)?;
         Ok(ClientFirst { user, header: &message[..message.len() - bare.len()], bare, nonce })
     }

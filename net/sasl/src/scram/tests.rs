@@ -31,7 +31,8 @@ fn finish(header: &str, bare: &str, signed: &str) -> Result<Vec<u8>> {
 
 #[test]
 fn both_sides_reproduce_the_example_of_rfc_7677() {
-    let (nonce, server_nonce) = ("rOprNGfwEbeRWgbNEkqO", "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
+    let nonce = "rOprNGfwEbeRWgbNEkqO";
+    let server_nonce = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
     let salt = "W22ZaJ0SNY7soEsUEjb6gQ==";
     let client = Password::new(Sha256, "user".into(), b"pencil".to_vec());
     let first = client.first_message(nonce);
@@ -51,7 +52,8 @@ fn both_sides_reproduce_the_example_of_rfc_7677() {
 #[test]
 fn names_are_escaped_and_passwords_are_not_normalized() {
     // SASLprep would map the soft hyphen to nothing.
-    let (user, password) = ("a,b=c=2C", "pä\u{ad}ss, word=");
+    let user = "a,b=c=2C";
+    let password = "pä\u{ad}ss, word=";
     let credential = credential_from_password(Sha512, password.as_bytes(), SALT, 4096);
     assert_eq!(log_in(&Credentials::scram(Sha512, user, password), credential.clone()).unwrap(), user);
     assert!(log_in(&Credentials::scram(Sha512, user, "päss, word="), credential).is_err());

@@ -59,11 +59,13 @@ fn serve(responses: Vec<String>, tls: Option<NodeTls>) -> String {
 
 #[test]
 fn keys_are_refreshed_hourly_and_on_request_at_a_limited_rate_and_survive_an_outage() {
-    let (down, keys) = (|| status("503 Service Unavailable"), |key| ok(&TestIssuer::new(key).jwks()));
+    let down = || status("503 Service Unavailable");
+    let keys = |key| ok(&TestIssuer::new(key).jwks());
     let url = serve(vec![down(), keys(1), down(), keys(2), keys(3)], None);
     let provider = ProviderKeys::new(&settings(&url)).unwrap();
-    let (verifier, mut refresher, started) =
-        (provider.verifier.clone(), Refresher::default(), Instant::now());
+    let verifier = provider.verifier.clone();
+    let mut refresher = Refresher::default();
+    let started = Instant::now();
     let mut refreshes_at = |seconds| {
         refresher.refresh_if_due(&provider, || started + Duration::from_secs(seconds));
         verifier.refreshes()
@@ -143,7 +145,8 @@ fn run_proxy(listener: &TcpListener, relays: bool) -> bool {
 
 #[test]
 fn a_start_uses_the_stored_keys_of_its_url_until_they_are_too_old() {
-    let (data, url) = (tempfile::tempdir().unwrap(), serve(vec![ok(&TestIssuer::new(1).jwks())], None));
+    let data = tempfile::tempdir().unwrap();
+    let url = serve(vec![ok(&TestIssuer::new(1).jwks())], None);
     let start =
         |url: &str| ProviderKeys::new(&OAuthSettings { data: data.path().into(), ..settings(url) }).unwrap();
     let first = start(&url);

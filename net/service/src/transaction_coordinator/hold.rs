@@ -33,8 +33,11 @@ impl MarkerHolds {
 
 impl<B: IoBackend> TransactionCoordinator<B> {
     pub(crate) async fn hold_markers(self: Rc<Self>, HoldMarkers(ms): HoldMarkers) -> Result<u64> {
-        let (term, backend) = (self.groups().check_active()?, self.shard.backend());
-        let (token, now, mut holds) = (backend.entropy(), backend.now(), self.holds.by_token.borrow_mut());
+        let term = self.groups().check_active()?;
+        let backend = self.shard.backend();
+        let token = backend.entropy();
+        let now = backend.now();
+        let mut holds = self.holds.by_token.borrow_mut();
         holds.retain(|_, (_, until)| *until > now);
         holds.insert(token, (term, now.plus(Duration::from_millis(ms.min(MARKER_HOLD_MS_MAX)))));
         Ok(token)

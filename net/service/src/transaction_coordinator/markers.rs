@@ -80,7 +80,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
 
     async fn write_markers(self: Rc<Self>, decided: DecidedTransaction, write: Rc<MarkerWrite>) {
         self.holds.wait(self.shard.backend()).await;
-        let (mut backoff, mut leader_timeout) = (BACKOFF_MIN, LEADER_TIMEOUT);
+        let mut backoff = BACKOFF_MIN;
+        let mut leader_timeout = LEADER_TIMEOUT;
         while let Ok(router) = self.router()
             && self.is_leader()
         {
@@ -108,15 +109,18 @@ impl<B: IoBackend> TransactionCoordinator<B> {
         write: &MarkerWrite,
         until: Mono,
     ) {
-        let (view, backend, mut by_leader) =
-            (self.shard.view(), self.shard.backend(), BTreeMap::<_, Vec<_>>::new());
+        let view = self.shard.view();
+        let backend = self.shard.backend();
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
         write.unmarked.borrow_mut().retain(|raft_group| !view.is_deleted(*raft_group));
         for &raft_group in write.unmarked.borrow().iter() {
             if let Some(leader) = router.leader_of(&view, raft_group) {
                 by_leader.entry(leader).or_default().push(raft_group);
             }
         }
-        let (producer, number, decision) = (decided.producer, decided.transaction.number, decided.decision);
+        let producer = decided.producer;
+        let number = decided.transaction.number;
+        let decision = decided.decision;
         let calls = by_leader.iter().map(|(&(node, shard), partitions)| {
             (
                 partitions,

@@ -23,7 +23,8 @@ type Deadlines = BTreeMap<TransactionNumber, (Mono, bool)>;
 impl<B: IoBackend> TransactionCoordinator<B> {
     pub(super) async fn run_timers(self: Rc<Self>) {
         let backend = self.shard.backend();
-        let (mut deadlines, mut next_expiry) = (Deadlines::new(), backend.now().plus(EXPIRY_INTERVAL));
+        let mut deadlines = Deadlines::new();
+        let mut next_expiry = backend.now().plus(EXPIRY_INTERVAL);
         while !self.is_closed.get() {
             if !self.is_leader() || self.with_state(Transactions::count) == 0 {
                 select2(self.groups().activated.notified(), self.wakeup.notified()).await;
@@ -93,8 +94,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
 
     async fn expire_ids(self: Rc<Self>) {
         let Some(now) = self.shard.time().expiry_time() else { return };
-        let (all, retention_ms) =
-            (self.with_state(Transactions::clone), self.shard.limits().transactional_id_retention_ms);
+        let all = self.with_state(Transactions::clone);
+        let retention_ms = self.shard.limits().transactional_id_retention_ms;
         let mut ids = all.after("").peekable();
         while ids.peek().is_some() && self.is_leader() {
             let unused = ids.by_ref().take(SLICE).filter(|(_, state)| {
@@ -136,7 +137,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
     /// Commits actions concurrently. A later check repeats those that fail.
     async fn apply_all(self: &Rc<Self>, actions: Vec<(Rc<str>, Action)>) {
         let tasks = actions.into_iter().map(|(id, action)| {
-            let (this, is_timeout) = (self.clone(), matches!(action, Action::Abort(_)));
+            let this = self.clone();
+            let is_timeout = matches!(action, Action::Abort(_));
             self.shard
                 .backend()
                 .spawn(async move { (this.apply(&id, action).await.is_ok() && is_timeout).then_some(id) })

@@ -111,7 +111,8 @@ impl Revocations {
 
 fn is_signed_by(list: &CertificateRevocationList<'_>, ca: &Certificate) -> bool {
     let Ok((_, ca)) = x509_parser::parse_x509_certificate(&ca.der) else { return false };
-    let (key, signature) = (&ca.public_key().subject_public_key.data, &list.signature_value.data);
+    let key = &ca.public_key().subject_public_key.data;
+    let signature = &list.signature_value.data;
     let mut algorithms = provider().signature_verification_algorithms.all.iter();
     algorithms
         .any(|algorithm| algorithm.verify_signature(key, list.tbs_cert_list.as_ref(), signature).is_ok())

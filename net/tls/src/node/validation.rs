@@ -75,7 +75,8 @@ fn check_period(
     remedy: &str,
     now: UnixMillis,
 ) -> std::result::Result<(), String> {
-    let (from, until) = (certificate.info.not_before, certificate.info.not_after);
+    let from = certificate.info.not_before;
+    let until = certificate.info.not_after;
     if now > until {
         Err(format!("{object} expired on {}; {remedy}", format_time(until)))
     } else if now < from {

@@ -109,7 +109,8 @@ impl Attribute<'_> {
 
 /// Splits at the separators that are neither escaped nor quoted.
 fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
-    let (mut is_escaped, mut is_quoted) = (false, false);
+    let mut is_escaped = false;
+    let mut is_quoted = false;
     text.split(move |char| {
         let is_end = char == separator && !is_escaped && !is_quoted;
         is_quoted ^= char == '"' && !is_escaped;
@@ -123,7 +124,8 @@ fn unescape(text: &str) -> Option<String> {
     let byte_of = |high: &u8, low: &u8| {
         Some((char::from(*high).to_digit(16)? * 16 + char::from(*low).to_digit(16)?) as u8)
     };
-    let (mut rest, mut bytes) = (text.as_bytes(), Vec::new());
+    let mut rest = text.as_bytes();
+    let mut bytes = Vec::new();
     while !rest.trim_ascii_start().is_empty() {
         let byte;
         (byte, rest) = match rest {

@@ -56,7 +56,8 @@ fn a_wrong_or_incomplete_chain_names_the_missing_issuer() {
 fn only_the_cas_of_the_chain_count_for_expiry() {
     let pki = with_intermediates();
     pki.root("old", "/CN=Old", 1);
-    let (ca, certificate) = (pki.read("old.pem root.pem"), pki.read("node.pem lower.pem upper.pem"));
+    let ca = pki.read("old.pem root.pem");
+    let certificate = pki.read("node.pem lower.pem upper.pem");
     let at = |days| NodeTls::new(&ca, &certificate, &pki.read("node.key"), in_days(days));
     assert_eq!(at(10).unwrap().ca_expiry(), pki.read("upper.pem").certificates().unwrap()[0].info.not_after);
     refused(at(60), "the certificate of its CA \"CN=upper\" expired on");

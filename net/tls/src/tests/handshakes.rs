@@ -19,7 +19,8 @@ fn assert_fails(result: std::result::Result<Option<String>, String>, texts: &[&s
 
 #[test]
 fn a_client_certificate_is_optional_but_must_be_valid() {
-    let (ours, other) = (Authority::generate(in_days(-900)).unwrap(), Authority::generate(now()).unwrap());
+    let ours = Authority::generate(in_days(-900)).unwrap();
+    let other = Authority::generate(now()).unwrap();
     let node = node_of(&ours, &["node.example", "10.0.0.1"], now());
     let connect = |client| handshake(client, node.server_config(), "10.0.0.1");
     assert_eq!(connect(client_config(&ca_of(&ours), None).unwrap()), Ok(None));
@@ -60,7 +61,8 @@ fn the_key_exchange_is_p384_only_on_a_node_with_such_a_key() {
 
 #[test]
 fn a_client_checks_the_ca_and_the_name() {
-    let (ours, other) = (Authority::generate(now()).unwrap(), Authority::generate(now()).unwrap());
+    let ours = Authority::generate(now()).unwrap();
+    let other = Authority::generate(now()).unwrap();
     let node = node_of(&ours, &["node.example"], now());
     let connect = |ca, name| handshake(client_config(&ca_of(ca), None).unwrap(), node.server_config(), name);
     assert_fails(
@@ -75,7 +77,8 @@ fn a_client_checks_the_ca_and_the_name() {
 
 #[test]
 fn peers_need_a_certificate_of_the_ca_under_any_name() {
-    let (ours, other) = (Authority::generate(now()).unwrap(), Authority::generate(now()).unwrap());
+    let ours = Authority::generate(now()).unwrap();
+    let other = Authority::generate(now()).unwrap();
     let (one, two) = (node_of(&ours, &["one"], now()), node_of(&ours, &["two"], now()));
     let subject = handshake(one.peer_client_config(), two.peer_server_config(), "10.9.9.9");
     assert_eq!(subject, Ok(Some("CN=one,OU=Flumen nodes".to_owned())));
@@ -124,7 +127,8 @@ fn plaintext_on_a_tls_port_names_the_setting() {
 #[test]
 fn a_reload_takes_a_good_set_and_keeps_the_old_one_after_a_bad_set() {
     let authority = Authority::generate(now()).unwrap();
-    let (ca, node) = (ca_of(&authority), node_of(&authority, &["old"], now()));
+    let ca = ca_of(&authority);
+    let node = node_of(&authority, &["old"], now());
     let connect = |name| handshake(client_config(&ca, None).unwrap(), node.server_config(), name);
     let [(certificate, key), (_, other_key)] =
         [(); 2].map(|()| files_of(&authority.node(&["new"], now()).unwrap()));

@@ -8,7 +8,8 @@ fn save(pki: &Pki, name: &str, text: &str) {
 
 #[test]
 fn openssl_accepts_the_certificates_in_strict_mode_for_their_roles_only() {
-    let (pki, authority) = (Pki::new(), Authority::generate(now()).unwrap());
+    let pki = Pki::new();
+    let authority = Authority::generate(now()).unwrap();
     let long_name = format!("{0}.{0}.example", "a".repeat(60));
     save(&pki, "ca.pem", &authority.certificate_pem());
     save(&pki, "node.pem", &authority.node(&[&long_name, "10.0.0.1"], now()).unwrap().certificate);
@@ -23,7 +24,8 @@ fn openssl_accepts_the_certificates_in_strict_mode_for_their_roles_only() {
 
 #[test]
 fn new_keys_are_p256() {
-    let (pki, authority) = (Pki::new(), Authority::generate(now()).unwrap());
+    let pki = Pki::new();
+    let authority = Authority::generate(now()).unwrap();
     save(&pki, "ca.pem", &authority.certificate_pem());
     save(&pki, "app.pem", &authority.client("app", now()).unwrap().certificate);
     for file in ["ca.pem", "app.pem"] {

@@ -415,7 +415,8 @@ fn errors_are_golden() {
 #[test]
 fn admin_operations_are_golden() {
     use flumen_model::cluster::{Loss, Order, Progress};
-    let (node, t) = (flumen_model::NodeId(2), || "t".to_owned());
+    let node = flumen_model::NodeId(2);
+    let t = || "t".to_owned();
     let progress = Progress {
         moving: vec![GROUP],
         waiting: 2,

@@ -230,7 +230,8 @@ fn the_copy_of_a_compacted_partition_is_golden() {
 
 #[test]
 fn the_start_and_the_state_of_compaction_are_golden() {
-    let (topic, partition) = (|| "t".to_owned(), flumen_model::PartitionNumber(2));
+    let topic = || "t".to_owned();
+    let partition = flumen_model::PartitionNumber(2);
     let target =
         CompactionTarget { partition, error: "e".into(), up_to: Offset(3), high_watermark: Offset(4) };
     check(
@@ -315,7 +316,9 @@ fn the_messages_for_operators_have_these_bytes() {
 
 #[test]
 fn the_messages_about_health_have_these_bytes() {
-    let (raft_group, isr, offline) = (flumen_model::RaftGroupId(17), vec![NodeId(1)], vec![NodeId(3)]);
+    let raft_group = flumen_model::RaftGroupId(17);
+    let isr = vec![NodeId(1)];
+    let offline = vec![NodeId(3)];
     let partitions = vec![PartitionHealth { raft_group, status: "full".into(), isr, offline }];
     check(DescribeHealthRequest { raft_groups: vec![raft_group] }, DescribeHealthReply { partitions });
     let gaps = vec![OffsetGap { start: flumen_model::Offset(2), end: flumen_model::Offset(3) }];
@@ -338,7 +341,8 @@ fn the_messages_for_backups_have_these_bytes() {
         HoldRecordsRequest { run: 9, partitions: vec![(RaftGroupId(16), Offset(2))] },
         HoldRecordsReply { low_disks: vec![(3, 4)] },
     );
-    let (operation, resource_type) = (Operation::Read, ResourceType::Topic);
+    let operation = Operation::Read;
+    let resource_type = ResourceType::Topic;
     check(CheckRightRequest { operation, resource_type, name: Some("t".into()), is_required: true }, Empty);
     check(MirrorRequest { json: "1".into() }, MirrorReply { json: "2".into() });
     check(TieringRequest { json: "1".into() }, TieringReply { json: "2".into() });

@@ -96,7 +96,8 @@ async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<RaftGroupId
     let log = recover(backend, spec, &mut NoMachine).await.expect("an empty journal recovers").log;
     let counter = Rc::new(DurableCounter::default());
     let events: Rc<dyn LogEvents> = counter.clone();
-    let (writing, of_writer) = (log.clone(), events.clone());
+    let writing = log.clone();
+    let of_writer = events.clone();
     let writer = backend.spawn(async move { writing.run_writer(of_writer).await });
     let logs = GROUPS.map(|(raft_group, _)| create_group(&log, raft_group));
     let mut written = BTreeMap::new();

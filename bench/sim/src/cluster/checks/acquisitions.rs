@@ -77,7 +77,8 @@ impl Acquisitions {
 
     pub(in crate::cluster) fn delivered(&mut self, new: Delivery, now: Mono) -> Result<(), Violation> {
         let Delivery { worker, offset, count, term, requested_at } = new;
-        let (record, until) = (self.records.entry(offset).or_default(), requested_at.plus(self.lock));
+        let record = self.records.entry(offset).or_default();
+        let until = requested_at.plus(self.lock);
         record.seen += 1;
         if record.acknowledged_at.is_some_and(|at| at < requested_at) {
             return broken(
@@ -86,7 +87,8 @@ impl Acquisitions {
             );
         }
         if count > self.deliveries_max || (count <= record.counted.0 && record.counted.1 < requested_at) {
-            let (counted, most) = (record.counted.0, self.deliveries_max);
+            let counted = record.counted.0;
+            let most = self.deliveries_max;
             return broken(
                 Invariant::DeliveryLimit,
                 format!("offset {offset} has delivery count {count} of {most}, after {counted}"),
@@ -165,7 +167,8 @@ impl Acquisitions {
             let is_used_up = dead_letters.contains(offset) && !record.may_be_rejected;
             let counted = if is_used_up { self.deliveries_max } else { record.counted.0 };
             if u64::from(counted) > record.seen + self.unanswered {
-                let (seen, lost) = (record.seen, self.unanswered);
+                let seen = record.seen;
+                let lost = self.unanswered;
                 let what = format!(
                     "offset {offset} has used {counted} deliveries, but workers received {seen} and \
                      {lost} responses were lost"

@@ -106,7 +106,9 @@ fn is_at_risk(world: &MemWorld, frame: &[u8]) -> bool {
     let (location, ends) = frame[FRAME_HEAD_BYTES..].split_at(LOCATION_BYTES);
     let number =
         |at: Range<usize>| location[at].iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-    let (name, position, block) = (format!("{:020}.log", number(0..8)), number(8..12), BLOCK_BYTES as u64);
+    let name = format!("{:020}.log", number(0..8));
+    let position = number(8..12);
+    let block = BLOCK_BYTES as u64;
     let head = position..position + BATCH_HEADER_BYTES as u64;
     let blocks = head.end.next_multiple_of(block)..(position + number(12..16)) / block * block;
     let is_its = |path: &PathBuf| {

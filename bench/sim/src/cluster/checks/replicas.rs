@@ -39,7 +39,8 @@ pub(in crate::cluster) fn check(
                 continue;
             };
             if copy.log_start.0 > *trim_requested {
-                let (start, node) = (copy.log_start, node + 1);
+                let start = copy.log_start;
+                let node = node + 1;
                 let what = format!(
                     "{topic}/{number} starts at {start} on node {node}, but no client deleted those records"
                 );

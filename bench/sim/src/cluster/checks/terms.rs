@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn a_second_leader_in_a_term_is_reported() {
-        let (mut terms, key) = (Terms::default(), PartitionKey { topic: TopicKey(0), number: 1 });
+        let mut terms = Terms::default();
+        let key = PartitionKey { topic: TopicKey(0), number: 1 };
         assert_eq!(terms.leads(key, 3, 0), None);
         assert_eq!(terms.leads(key, 3, 0), None);
         assert_eq!(terms.leads(key, 4, 1), None);

@@ -17,7 +17,8 @@ impl CompactedTopic {
         let mut rng = rng::stream(context.plan.seed, 0x9006);
         let mut has_run = false;
         while context.wait(Duration::from_millis(rng.between(200, 2_000))).await {
-            let (is_last, acked) = (context.is_over(), self.acked.get());
+            let is_last = context.is_over();
+            let acked = self.acked.get();
             // The first run formats the directory, which has its own tests.
             let power_loss = (has_run && !is_last && rng.one_in(3)).then(|| rng.between(1, 40));
             let outcome = back_up_once(&context.plan, &machine, power_loss, rng.fork()).await;

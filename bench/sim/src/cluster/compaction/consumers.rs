@@ -17,7 +17,8 @@ use std::time::Duration;
 impl CompactedTopic {
     /// Consumes until the workload ends.
     pub(super) async fn follow(self: Rc<Self>) {
-        let (mut client, mut consumer) = (self.client("follower"), Consumer::at(0));
+        let mut client = self.client("follower");
+        let mut consumer = Consumer::at(0);
         let mut rng = rng::stream(self.context.plan.seed, 0x9001);
         while !self.context.is_over() {
             self.fetch(&mut client, &mut consumer, 1 << 18).await;
@@ -27,7 +28,8 @@ impl CompactedTopic {
 
     /// Repeatedly reads from the start or a random offset to the end.
     pub(super) async fn rescan(self: Rc<Self>) {
-        let (mut client, mut rng) = (self.client("scanner"), rng::stream(self.context.plan.seed, 0x9002));
+        let mut client = self.client("scanner");
+        let mut rng = rng::stream(self.context.plan.seed, 0x9002);
         while !self.context.is_over() {
             let end = self.acked.get();
             let mut consumer = Consumer::at(if rng.coin() { 0 } else { rng.below(end) });
@@ -43,7 +45,8 @@ impl CompactedTopic {
     /// Fetches once and checks the response. Without a response, it looks for the leader.
     pub(super) async fn fetch(&self, client: &mut PartitionClient, consumer: &mut Consumer, bytes_max: i32) {
         consumer.next = consumer.next.max(self.history.borrow().trim_requested);
-        let (offset, requested_at) = (consumer.next, self.now());
+        let offset = consumer.next;
+        let requested_at = self.now();
         let partition =
             FetchPartition::default().with_fetch_offset(offset as i64).with_partition_max_bytes(bytes_max);
         let topic = FetchTopic::default().with_topic(client.topic()).with_partitions(vec![partition]);

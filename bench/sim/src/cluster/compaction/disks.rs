@@ -28,7 +28,8 @@ impl SegmentFile {
     fn parse((path, bytes): (PathBuf, u64)) -> Option<SegmentFile> {
         let name = path.file_name()?.to_str()?.strip_suffix(".log")?;
         let (base_offset, generation) = name.split_once('.').unwrap_or((name, "0"));
-        let (base_offset, generation) = (base_offset.parse().ok()?, generation.parse().ok()?);
+        let base_offset = base_offset.parse().ok()?;
+        let generation = generation.parse().ok()?;
         Some(SegmentFile { path, bytes, base_offset, generation })
     }
 
@@ -148,7 +149,8 @@ impl CompactedTopic {
         let Some((path, position)) = newest_checkpoint(original, replica.raft_group) else { return };
         let disk = original.copy();
         disk.corrupt(path, position, 0x10).expect("the checkpoint was just read from this file");
-        let (object, files) = ("with its newest checkpoint corrupt, the node", self.segment_files(&disk));
+        let object = "with its newest checkpoint corrupt, the node";
+        let files = self.segment_files(&disk);
         for replica in self.check_disk(object, &disk, true) {
             self.count("recoveries from the previous checkpoint", 1);
             for segment in replica.segments.iter().filter(|segment| segment.end_offset > replica.log_start) {
@@ -167,7 +169,8 @@ impl CompactedTopic {
 pub(super) fn describe(replica: &StoredReplica) -> String {
     let StoredReplica { log_start, end, holes, ordered_up_to, ordered_horizon, horizon, .. } = replica;
     let segments = replica.segments.iter().map(|segment| {
-        let (base, end) = (segment.base_offset, segment.end_offset);
+        let base = segment.base_offset;
+        let end = segment.end_offset;
         format!("{base}..{end} generation {} cleaned {}", segment.generation, segment.cleaned)
     });
     format!(

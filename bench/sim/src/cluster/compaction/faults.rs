@@ -63,9 +63,11 @@ impl CompactedTopic {
     /// Writes a few batches and crashes the only node at a step of the passes that follow, one step later each
     /// time, until the passes end before that step. A step is a write, an fsync, a rename or a removal.
     pub(super) async fn crash_at_each_step(self: &Rc<Self>) {
-        let (sim_node, mut writer) = (&self.context.sim_nodes[0], Writer::new(self));
+        let sim_node = &self.context.sim_nodes[0];
+        let mut writer = Writer::new(self);
         let mut rng = rng::stream(self.context.plan.seed, 0x9004);
-        let (mut step, mut longest) = (1, 0);
+        let mut step = 1;
+        let mut longest = 0;
         // Passes differ in length, so one that ends early does not end the sweep.
         let mut tries_left = 3;
         while tries_left > 0 && !self.context.observed.has_violation() {
@@ -73,7 +75,8 @@ impl CompactedTopic {
                 writer.write().await;
             }
             let crash = Rc::new(RefCell::new(Some((self.clone(), rng.coin(), rng.next_u64()))));
-            let (process, armed) = (sim_node.process(), crash.clone());
+            let process = sim_node.process();
+            let armed = crash.clone();
             process.at_change(
                 DiskTrigger { path: String::new(), changes: step, polls: rng.below(3) },
                 move || {
@@ -83,7 +86,9 @@ impl CompactedTopic {
                 },
             );
             if self.context.until(PASSES_END_WITHIN, || process.exit().is_some()).await {
-                (longest, step, tries_left) = (step, step + 1, 3);
+                longest = step;
+                step = step + 1;
+                tries_left = 3;
             } else {
                 crash.take();
                 tries_left -= 1;

@@ -114,7 +114,8 @@ impl CompactionPlan {
 
     /// Makes the live records of the partition larger than a backfill chunk.
     fn enlarge(&mut self) {
-        (self.keys, self.value_bytes) = (200, 8_000);
+        self.keys = 200;
+        self.value_bytes = 8_000;
         self.map_bytes = self.map_bytes.max(50 * MAP_BYTES_PER_KEY);
         self.segment_bytes = self.segment_bytes.max(32 << 10);
     }
@@ -150,11 +151,15 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 8] = [
         |rng, plan| {
             let topic = add_topic(rng, plan);
             topic.expire_quickly(rng);
-            (topic.policy, topic.crashes_at_each_step) = (Policy::Compact, true);
+            topic.policy = Policy::Compact;
+            topic.crashes_at_each_step = true;
             (topic.keys, topic.value_bytes, topic.map_bytes) = (12, 4_000, topic.map_bytes.max(256));
-            (topic.max_lag_ms, topic.retention.tombstones) = (Some(200), Duration::from_millis(100));
-            (topic.segment_bytes, topic.segment_ms) = (topic.segment_bytes.min(32 << 10), 3_600_000);
-            (plan.producers, plan.cores) = (0, 1);
+            topic.max_lag_ms = Some(200);
+            topic.retention.tombstones = Duration::from_millis(100);
+            topic.segment_bytes = topic.segment_bytes.min(32 << 10);
+            topic.segment_ms = 3_600_000;
+            plan.producers = 0;
+            plan.cores = 1;
             standalone(plan);
         },
     ),
@@ -185,7 +190,8 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 8] = [
             let has_wrong_clocks = plan.faults.iter().any(|fault| fault.kind == FaultKind::WallClock);
             let topic = add_topic(rng, plan);
             if has_wrong_clocks {
-                (topic.has_wrong_clocks, topic.retention.tombstones) = (true, DAY);
+                topic.has_wrong_clocks = true;
+                topic.retention.tombstones = DAY;
             }
         },
     ),
@@ -205,7 +211,8 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 8] = [
             if rng.coin() {
                 topic.enlarge();
             }
-            (plan.faults[0].kind, plan.faults[0].after) = (FaultKind::CorruptSegment, Duration::from_secs(2));
+            plan.faults[0].kind = FaultKind::CorruptSegment;
+            plan.faults[0].after = Duration::from_secs(2);
         },
     ),
     targeted(
@@ -218,7 +225,8 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 8] = [
             if rng.coin() {
                 topic.enlarge();
             }
-            (topic.has_backups, topic.duration) = (true, Duration::from_secs(10));
+            topic.has_backups = true;
+            topic.duration = Duration::from_secs(10);
             plan.faults.truncate(3);
         },
     ),
@@ -244,8 +252,12 @@ fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
 /// Adds the compacted topic, reduces the rest of the workload, and aims the faults at the topic's leader.
 pub(in crate::cluster) fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan) -> &'p mut CompactionPlan {
     (plan.partitions, plan.producers, plan.large, plan.cores) = (1, 1, 0, plan.cores.min(2));
-    (plan.members, plan.committers, plan.workers, plan.replicas_min) = (0, 0, 0, 1);
-    (plan.has_operator, plan.is_new) = (false, false);
+    plan.members = 0;
+    plan.committers = 0;
+    plan.workers = 0;
+    plan.replicas_min = 1;
+    plan.has_operator = false;
+    plan.is_new = false;
     for fault in &mut plan.faults {
         fault.after += Duration::from_millis(rng.between(200, 1_200));
         if matches!(fault.target, Target::Leader | Target::Coordinator) {
@@ -268,7 +280,8 @@ fn offline(rng: &mut Rng, plan: &mut ClusterPlan) {
     if rng.coin() {
         topic.enlarge();
     }
-    let (first, node) = (plan.faults[0].clone(), Target::Node(rng.index(NODES)));
+    let first = plan.faults[0].clone();
+    let node = Target::Node(rng.index(NODES));
     let fault = |kind, target, after_ms, duration_ms| ClusterFault {
         kind,
         target,

@@ -53,7 +53,8 @@ impl CompactedTopic {
     }
 
     fn count_removals(&self, start: u64) {
-        let (history, remaining) = (self.history.borrow(), self.model(start));
+        let history = self.history.borrow();
+        let remaining = self.model(start);
         let latest = history.compacted(start, true);
         let expired = || latest.iter().filter(|offset| remaining.binary_search(offset).is_err());
         let keyless = expired().filter(|offset| history.record(**offset).key.is_none()).count() as u64;
@@ -68,7 +69,8 @@ impl CompactedTopic {
 
     /// Waits until all replicas match the model, and returns them; none after a violation.
     pub(super) async fn await_model(&self, within: Duration) -> Vec<StoredReplica> {
-        let (until, mut pause) = (self.context.backend.now().plus(within), Duration::from_millis(400));
+        let until = self.context.backend.now().plus(within);
+        let mut pause = Duration::from_millis(400);
         while self.context.wait(pause).await {
             match self.settled_replicas() {
                 Ok(replicas) => return replicas,
@@ -85,7 +87,8 @@ impl CompactedTopic {
     fn settled_replicas(&self) -> Result<Vec<StoredReplica>, String> {
         let mut settled = Vec::new();
         for sim_node in self.context.used() {
-            let (node, replicas) = (sim_node.number + 1, self.check_node(sim_node.number, None));
+            let node = sim_node.number + 1;
+            let replicas = self.check_node(sim_node.number, None);
             for file in self.segment_files(sim_node.machine.world()) {
                 if !replicas.iter().any(|replica| file.is_listed_by(replica)) {
                     return Err(format!("node {node} still has {}", file.path.display()));
@@ -98,7 +101,9 @@ impl CompactedTopic {
                 if stored != expected {
                     let extra: Vec<_> =
                         stored.iter().filter(|offset| !expected.contains(offset)).take(5).collect();
-                    let (stored, expected, replica) = (stored.len(), expected.len(), describe(&replica));
+                    let stored = stored.len();
+                    let expected = expected.len();
+                    let replica = describe(&replica);
                     return Err(format!(
                         "node {node} has {stored} records instead of {expected}, among them {extra:?}: {replica}"
                     ));
@@ -113,7 +118,8 @@ impl CompactedTopic {
     }
 
     async fn read_from_everywhere(&self) {
-        let (mut client, mut rng) = (self.client("verifier"), rng::stream(self.context.plan.seed, 0x9005));
+        let mut client = self.client("verifier");
+        let mut rng = rng::stream(self.context.plan.seed, 0x9005);
         let (start, end) = (self.history.borrow().trim_requested, self.acked.get());
         let expected = self.model(start);
         for seek in 0..SEEKS {

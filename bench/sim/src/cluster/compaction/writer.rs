@@ -120,7 +120,8 @@ impl Writer {
     }
 
     fn acked(&self, end: u64) {
-        let (topic, node) = (&self.topic, self.client.node());
+        let topic = &self.topic;
+        let node = self.client.node();
         if topic.leader.replace(node) != node {
             topic.context.log(|| format!("node {} acks {TOPIC} up to {end}", node + 1));
         }
@@ -172,7 +173,8 @@ impl Writer {
     }
 
     fn record(&mut self, offset: u64) -> Record {
-        let (rng, plan) = (&mut self.rng, &self.topic.plan);
+        let rng = &mut self.rng;
+        let plan = &self.topic.plan;
         // A few keys get most updates, so that others keep an old value until they are deleted.
         let slot = if rng.coin() { rng.skewed(1, plan.keys) - 1 } else { rng.below(plan.keys) } as usize;
         let number = self.keys[slot];

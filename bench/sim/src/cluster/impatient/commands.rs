@@ -22,10 +22,12 @@ type Outcome = Result<(), String>;
 
 impl Operator {
     pub(super) async fn run_command(&mut self) {
-        let (node, is_on) = (self.rng.index(self.site.machines.len()), self.rng.coin());
+        let node = self.rng.index(self.site.machines.len());
+        let is_on = self.rng.coin();
         let kind = self.rng.below(17);
         let power_cut = ((5..10).contains(&kind) && self.rng.one_in(4)).then(|| {
-            let (site, delay) = (self.site.clone(), Duration::from_micros(self.rng.skewed(100, 100_000)));
+            let site = self.site.clone();
+            let delay = Duration::from_micros(self.rng.skewed(100, 100_000));
             self.site.backend.spawn(async move {
                 site.backend.sleep(delay).await;
                 site.machines[node].cut_power();
@@ -91,14 +93,16 @@ impl Operator {
     }
 
     async fn any_partition(&mut self) -> Result<(&'static str, u32, PartitionMetadata), String> {
-        let (topic, number) = (TOPICS[self.rng.index(TOPICS.len())], self.rng.index(PARTITIONS as usize));
+        let topic = TOPICS[self.rng.index(TOPICS.len())];
+        let number = self.rng.index(PARTITIONS as usize);
         let mut reply = self.site.call(&MetadataRequest { topics: vec![topic.to_owned()] }).await?;
         let partition = reply.topics.pop().and_then(|topic| topic.partitions.into_iter().nth(number));
         Ok((topic, number as u32, partition.ok_or("the node does not know the topic")?))
     }
 
     async fn change_topology(&mut self, node: usize) -> Outcome {
-        let ((topic, _, partition), id) = (self.any_partition().await?, NodeId(node as u32 + 1));
+        let (topic, _, partition) = self.any_partition().await?;
+        let id = NodeId(node as u32 + 1);
         let size = self.site.machines.len() as u32;
         let places =
             [0, 1, 2].map(|step| (NodeId((id.0 + step) % size + 1), Some(ShardId(self.rng.coin().into()))));
@@ -124,7 +128,8 @@ impl Operator {
     }
 
     async fn manage_store(&mut self) -> Outcome {
-        let (is_on, number) = (self.rng.coin(), self.sent);
+        let is_on = self.rng.coin();
+        let number = self.sent;
         let operation = match self.rng.below(8) {
             0 => return self.site.alter("remote.log.copy.disable", &is_on.to_string()).await,
             1 => return self.site.alter("local.retention.ms", if is_on { "0" } else { "-2" }).await,
@@ -140,7 +145,8 @@ impl Operator {
     }
 
     async fn trim(&mut self) -> Outcome {
-        let ((topic, number, partition), before) = (self.any_partition().await?, self.rng.below(40));
+        let (topic, number, partition) = self.any_partition().await?;
+        let before = self.rng.below(40);
         for ledger in [&mut self.acked, &mut self.snapshot.1] {
             ledger.retain(|key, _| !((topic, number, 0)..(topic, number, before)).contains(key));
         }
@@ -174,7 +180,8 @@ impl Operator {
 
     /// Runs the snapshot of the first node in another network, with a forced recovery if it is part of a cluster.
     async fn run_clone(&mut self) -> Outcome {
-        let (backend, size) = (self.site.backend.clone(), self.site.machines.len());
+        let backend = self.site.backend.clone();
+        let size = self.site.machines.len();
         backend.sleep(5 * SECOND).await;
         // Beside an original that cannot object, a clone counts as a move.
         self.site.tiering(Operation::Attach { accept_loss: false }).await?;

@@ -60,7 +60,8 @@ impl Site {
 
     pub(crate) fn start(&self, node: usize) {
         let mut config = sim_node::config(self.first + node, self.size, 2);
-        (config.data, config.limits.catch_up_bytes_per_second) = (sim_node::data(2), SLOW_BYTES_PER_SECOND);
+        config.data = sim_node::data(2);
+        config.limits.catch_up_bytes_per_second = SLOW_BYTES_PER_SECOND;
         config.cluster.take_if(|_| self.size == 1);
         if let Some(cluster) = &mut config.cluster {
             cluster.node = Some(NodeId(node as u32 + 1));
@@ -175,7 +176,8 @@ impl Site {
         from_shelf: Option<usize>,
         command: DriveCommand,
     ) -> Result<(), String> {
-        let (disk, shelf) = (self.machines[node].world(), |place| format!("/shelf-{place}"));
+        let disk = self.machines[node].world();
+        let shelf = |place| format!("/shelf-{place}");
         self.machines[node].cut_power();
         let previous = shelf(self.shelved.replace(self.shelved.get() + 1));
         // After `flumen drive fail`, nothing is mounted.
@@ -206,7 +208,8 @@ impl Site {
         let result = Arc::new(OnceLock::new());
         let shared = result.clone();
         let main = move |backend| async move {
-            let (drive, limits) = ((&sim_node::data(2), 1), sim_node::limits());
+            let drive = (&sim_node::data(2), 1);
+            let limits = sim_node::limits();
             let _ = shared.set(match command {
                 DriveCommand::Replace => {
                     flumen_node::replace_drive(&backend, drive, false, &limits, |_, _| {}).await
@@ -215,7 +218,8 @@ impl Site {
                 DriveCommand::Fail => flumen_node::fail_drive(&backend, drive).await,
             });
         };
-        let (process, machine) = (self.machines[node].start(|_| vec![main]), self.machines[node].clone());
+        let process = self.machines[node].start(|_| vec![main]);
+        let machine = self.machines[node].clone();
         if is_interrupted {
             let trigger =
                 DiskTrigger { path: "/".to_owned(), changes: 1 + self.backend.entropy() % 30, polls: 1 };

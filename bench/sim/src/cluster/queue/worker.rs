@@ -40,8 +40,8 @@ pub(super) struct Worker {
 impl Worker {
     pub(super) fn new(queue: &Rc<Queue>, number: u32) -> Worker {
         let context = &queue.context;
-        let (partition_client, rng) =
-            (partition_client(context, QUEUE), rng::stream(context.plan.seed, 0x7100 + u64::from(number)));
+        let partition_client = partition_client(context, QUEUE);
+        let rng = rng::stream(context.plan.seed, 0x7100 + u64::from(number));
         let partition_client =
             partition_client.with_request_timeout(context.plan.request_timeout(number).max(LOCK));
         Worker {
@@ -151,7 +151,8 @@ impl Worker {
         if self.epoch == 0 {
             self.term = self.term_now().await;
         }
-        let (queue, requested_at) = (self.queue.clone(), self.now());
+        let queue = self.queue.clone();
+        let requested_at = self.now();
         let topic =
             FetchTopic::default().with_topic_id(queue.id.0).with_partitions(vec![FetchPartition::default()]);
         let mut request =
@@ -171,8 +172,8 @@ impl Worker {
         }
         let arrived = (self.now(), queue.context.backend.wall_ms());
         queue.context.queue_leader.set(self.partition_client.node());
-        let (term, batches) =
-            (self.term_now().await.filter(|term| Some(*term) == self.term), part.records.unwrap_or_default());
+        let term = self.term_now().await.filter(|term| Some(*term) == self.term);
+        let batches = part.records.unwrap_or_default();
         for run in part.acquired_records {
             for offset in run.first_offset as u64..=run.last_offset as u64 {
                 let delivery = Delivery {
@@ -206,7 +207,9 @@ impl Worker {
 
     /// Acknowledges the first `count` held records with one type.
     async fn acknowledge(&mut self, count: usize, ack_type: AckType) {
-        let (queue, sent_at, deliveries) = (self.queue.clone(), self.now(), self.held[..count].to_vec());
+        let queue = self.queue.clone();
+        let sent_at = self.now();
+        let deliveries = self.held[..count].to_vec();
         if ack_type != AckType::Renew {
             self.held.drain(..count).for_each(|one| queue.acquisitions.borrow_mut().released(&one));
         }

@@ -122,7 +122,8 @@ impl Admin {
     /// Adds a tenant, lets it work, and revokes its rights. Returns the activities that were never served, or
     /// `None` once the workload has ended.
     async fn serve_and_revoke(&mut self, shared: &Rc<SharedTopic>, number: u64) -> Option<String> {
-        let (context, name) = (self.context.clone(), format!("tenant-{number}"));
+        let context = self.context.clone();
+        let name = format!("tenant-{number}");
         let (pattern_type, topic) = [
             (PatternType::Literal, TOPIC),
             (PatternType::Literal, "*"),
@@ -205,7 +206,8 @@ impl Admin {
         is_done: impl Fn(&SecurityTables) -> bool,
     ) -> Option<()> {
         let context = self.context.clone();
-        let (began, before) = (context.backend.now(), self.version);
+        let began = context.backend.now();
+        let before = self.version;
         let done_in = || {
             let tables = context.sim_nodes.iter().filter_map(|sim_node| sim_node.security_tables());
             tables

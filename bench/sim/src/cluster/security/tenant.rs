@@ -131,7 +131,8 @@ impl Tenant {
 
     /// Checks an attempt that began at `since`.
     fn check(&self, activity: Activity, node: usize, since: u64, attempt: &Attempt) {
-        let (context, name) = (&self.shared.context, &self.name);
+        let context = &self.shared.context;
+        let name = &self.name;
         let process = context.sim_nodes[node].started_at().filter(|started_at| *started_at < since);
         let revoked_at = match (self.rights.get(), process) {
             (Rights::RevokedIn(version), Some(process)) => {
@@ -180,7 +181,8 @@ struct Client {
 
 impl Client {
     async fn run(mut self) {
-        let (tenant, context) = (self.tenant.clone(), self.tenant.shared.context.clone());
+        let tenant = self.tenant.clone();
+        let context = self.tenant.shared.context.clone();
         self.switch_node(&context);
         while !context.is_over() && context.backend.now().0 < tenant.ends_at.get() {
             let since = context.backend.now().0;
@@ -208,7 +210,8 @@ impl Client {
     }
 
     async fn attempt(&mut self, shared: &SharedTopic, now: u64) -> Attempt {
-        let (context, offset) = (&shared.context, Offset(shared.end.get()));
+        let context = &shared.context;
+        let offset = Offset(shared.end.get());
         let group = shared.partitions[READ_PARTITION].group;
         match self.activity {
             Activity::KafkaProduce => {

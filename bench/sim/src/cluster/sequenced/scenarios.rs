@@ -38,7 +38,9 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 5] = [
         &[FaultKind::HangingDisk, FaultKind::CutFromPeers, FaultKind::Power],
         |rng, plan| {
             add_topic(rng, plan, Writers::Plain);
-            let (crashed, step, first) = (rng.index(REPLICAS), 1 + rng.index(2), plan.faults[0].clone());
+            let crashed = rng.index(REPLICAS);
+            let step = 1 + rng.index(2);
+            let first = plan.faults[0].clone();
             let fault = |kind, distance: usize, after, duration| ClusterFault {
                 kind,
                 target: Target::Node((crashed + distance * step) % REPLICAS),
@@ -86,10 +88,15 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 5] = [
 
 /// Adds the topic, and removes the other workload. Slow journals keep records in memory for long.
 fn add_topic(rng: &mut Rng, plan: &mut ClusterPlan, writers: Writers) {
-    (plan.partitions, plan.producers, plan.members, plan.workers, plan.committers) = (1, 0, 0, 0, 0);
+    plan.partitions = 1;
+    plan.producers = 0;
+    plan.members = 0;
+    plan.workers = 0;
+    plan.committers = 0;
     (plan.has_operator, plan.is_new, plan.cores, plan.replicas_min) = (false, false, plan.cores.min(2), 1);
     plan.slowness = Slowness { files: "/journal/", per_million: 700_000, most: Duration::from_millis(40) };
-    (plan.sequenced, plan.has_slow_disks) = (Some(writers), rng.ratio(3, 4));
+    plan.sequenced = Some(writers);
+    plan.has_slow_disks = rng.ratio(3, 4);
     for fault in &mut plan.faults {
         fault.after += Duration::from_millis(rng.between(200, 900));
         fault.target = Target::Node(rng.index(plan.nodes));

@@ -92,7 +92,8 @@ impl Consumers {
     pub(super) async fn of(site: &SiteReader) -> Option<Consumers> {
         let mut all = Consumers::default();
         for ((topic, partition), log) in &site.logs {
-            let (names, key) = (&[topic.as_str()], Some("queue"));
+            let names = &[topic.as_str()];
+            let key = Some("queue");
             let (_, (_, settings)) =
                 call(&site.backend, log.leader, DescribeConfigs(ResourceKind::Topic, names, key))
                     .await?

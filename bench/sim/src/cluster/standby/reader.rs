@@ -121,7 +121,8 @@ pub(in crate::cluster) async fn exchange(
     request: Bytes,
 ) -> Option<Bytes> {
     let call = async {
-        let (stream, mut received) = (backend.connect(sim_node::kafka(machine)).await.ok()?, BytesMut::new());
+        let stream = backend.connect(sim_node::kafka(machine)).await.ok()?;
+        let mut received = BytesMut::new();
         stream.write(vec![request]).await.0.ok()?;
         loop {
             received.reserve(16 << 10);
@@ -152,7 +153,8 @@ impl SiteReader {
     /// Fetches once from each partition. Returns whether all are at their end.
     pub(in crate::cluster) async fn advance(&mut self) -> bool {
         self.turn += 1;
-        let (backend, machine) = (&self.backend, self.machines.start + self.turn % self.machines.len());
+        let backend = &self.backend;
+        let machine = self.machines.start + self.turn % self.machines.len();
         let Some((metadata, _)) = call(backend, machine, Metadata(Some(&TOPICS))).await else { return false };
         let mut is_complete = true;
         for (topic, partition) in
@@ -182,8 +184,8 @@ impl SiteReader {
                     .ok()?
                     .max(log.next);
                 }
-                let (end, is_at_end) =
-                    (part.last_stable as u64, part.records.is_empty() && part.log_start >= part.last_stable);
+                let end = part.last_stable as u64;
+                let is_at_end = part.records.is_empty() && part.log_start >= part.last_stable;
                 (part.error == 0).then(|| log.add(part, &frame))?;
                 log.reached_at.entry(log.next).or_insert(backend.now());
                 log.next = if is_at_end { end } else { log.next };

@@ -95,9 +95,12 @@ impl TransactionalTopic {
 
     /// Takes incremental backups, some of which lose power. After each run, the last complete one must restore.
     pub(super) async fn check_backups(self: Rc<Self>) {
-        let (context, plan) = (&self.context, &self.context.plan);
+        let context = &self.context;
+        let plan = &self.context.plan;
         let machine = context.cluster.machine("backup", sim_node::ip(plan.nodes));
-        let (mut rng, mut checks, mut backed_up) = (rng::stream(plan.seed, 0xa001), Vec::new(), None);
+        let mut rng = rng::stream(plan.seed, 0xa001);
+        let mut checks = Vec::new();
+        let mut backed_up = None;
         for node in (plan.nodes + 1..).take(BACKUPS) {
             context.wait(Duration::from_millis(rng.between(100, 1_500))).await;
             let committed = self.history.borrow().committed();
@@ -110,7 +113,8 @@ impl TransactionalTopic {
                 None => self.count("backups that lost power"),
             }
             let Some(required) = backed_up.clone() else { continue };
-            let (restored, topic) = (context.cluster.machine("restored", sim_node::ip(node)), self.clone());
+            let restored = context.cluster.machine("restored", sim_node::ip(node));
+            let topic = self.clone();
             restored.world().copy_disk_from(machine.world());
             sim_node::start_restored(&restored, node, plan.cores);
             checks.push(context.backend.spawn(async move {

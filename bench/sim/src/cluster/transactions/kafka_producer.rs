@@ -73,7 +73,8 @@ impl KafkaProducer {
         request: &impl Encodable,
         code: fn(&A) -> i16,
     ) -> Result<A, Fenced> {
-        let (topic, client) = (&self.topic, &mut self.clients[to]);
+        let topic = &self.topic;
+        let client = &mut self.clients[to];
         while !topic.context.observed.has_violation() {
             let response: Option<A> = client.request(api, request).await;
             let code = response.as_ref().map(code);
@@ -116,7 +117,8 @@ impl KafkaProducer {
                 response.error_code
             })
             .await?;
-        (self.id, self.epoch) = (response.producer_id, response.producer_epoch);
+        self.id = response.producer_id;
+        self.epoch = response.producer_epoch;
         (self.sequences, self.has_lost_request) = Default::default();
         Ok(())
     }
@@ -204,7 +206,8 @@ impl KafkaProducer {
             .call::<EndTxnResponse>(COORDINATOR, Api::EndTxn, request, |response| response.error_code)
             .await?;
         if self.bumps_epochs() {
-            (self.id, self.epoch) = (response.producer_id, response.producer_epoch);
+            self.id = response.producer_id;
+            self.epoch = response.producer_epoch;
             (self.sequences, self.has_lost_request) = Default::default();
         }
         Ok(())

@@ -46,14 +46,13 @@ impl TransactionalTopic {
 
     /// Returns false if the producer must be replaced.
     async fn transact(&self, producer: &Producer, rng: &mut Rng) -> bool {
-        let (index, commits) = (self.begin_transaction(WRITER), rng.ratio(2, 3));
+        let index = self.begin_transaction(WRITER);
+        let commits = rng.ratio(2, 3);
         producer.act(|engine, _| engine.begin()).expect("the last transaction has ended");
         for _ in 0..rng.between(1, 8) {
             let (key, value) = self.next_record(index, commits, rng);
-            let (partition, timestamp) = (
-                Some(PartitionNumber(rng.below(PARTITIONS.into()) as u32)),
-                UnixMillis(self.context.backend.wall_ms()),
-            );
+            let partition = Some(PartitionNumber(rng.below(PARTITIONS.into()) as u32));
+            let timestamp = UnixMillis(self.context.backend.wall_ms());
             let record = RecordRef {
                 topic: TOPIC,
                 partition,

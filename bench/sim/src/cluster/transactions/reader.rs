@@ -143,7 +143,8 @@ impl Reader {
             self.position = self.position.max(self.start().await);
         }
         let mut listed = response.aborted_transactions.unwrap_or_default();
-        let (mut aborted, mut committed) = (BTreeSet::new(), Vec::new());
+        let mut aborted = BTreeSet::new();
+        let mut committed = Vec::new();
         for batch in Batches::new(&response.records.unwrap_or_default()) {
             let begun = listed.extract_if(.., |one| one.first_offset as u64 <= batch.last_offset().0);
             aborted.extend(begun.map(|one| one.producer_id.0));
@@ -162,7 +163,8 @@ impl Reader {
 
     /// Reads up to the high watermark.
     pub(super) async fn read_all(&mut self) -> Vec<RecordId> {
-        let (end, mut all) = (self.end(false).await, Vec::new());
+        let end = self.end(false).await;
+        let mut all = Vec::new();
         if self.topic.plan.deletes_records() {
             self.position = self.start().await;
         }

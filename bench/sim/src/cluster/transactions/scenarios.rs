@@ -34,8 +34,10 @@ pub struct TransactionPlan {
 impl TransactionPlan {
     pub(in crate::cluster) fn combine(&mut self, rng: &mut Rng, features: &[Feature]) {
         let has = |feature| features.contains(&feature);
-        (self.has_transactions, self.has_backups) = (has(Feature::Transactions), has(Feature::Backup));
-        (self.is_queue, self.has_share_group) = (has(Feature::Queues), has(Feature::ShareGroups));
+        self.has_transactions = has(Feature::Transactions);
+        self.has_backups = has(Feature::Backup);
+        self.is_queue = has(Feature::Queues);
+        self.has_share_group = has(Feature::ShareGroups);
         self.marker_retention_ms = (has(Feature::Compaction) && !self.is_queue).then(|| rng.below(2) * 1_000);
         self.segment_bytes = self.segment_bytes.min(64 << 10);
         self.value_bytes_max = self.value_bytes_max.min(20_000);
@@ -47,7 +49,8 @@ impl TransactionPlan {
     }
 
     pub(in crate::cluster) fn make_tiered(&mut self, rng: &mut Rng) {
-        (self.is_queue, self.marker_retention_ms) = (false, None);
+        self.is_queue = false;
+        self.marker_retention_ms = None;
         self.retention_bytes = self.retention_bytes.map(|bytes| bytes * rng.between(1, 4));
         self.local_retention = Some(
             [("local.retention.bytes", 0), ("local.retention.ms", 0), ("local.retention.ms", 500)]
@@ -145,7 +148,9 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 5] = [
         ],
         |rng, plan| {
             add_topic(rng, plan);
-            (plan.nodes, plan.committers, plan.replicas_min) = (1, 0, 1);
+            plan.nodes = 1;
+            plan.committers = 0;
+            plan.replicas_min = 1;
             plan.faults.iter_mut().for_each(|fault| fault.target = Target::Node(0));
         },
     ),
@@ -176,7 +181,10 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 5] = [
 
 /// Adds the topic, and removes most of the other workload. The committer stays, since it finds the coordinator.
 pub(in crate::cluster) fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan) -> &'p mut TransactionPlan {
-    (plan.partitions, plan.producers, plan.members, plan.workers) = (1, 0, 0, 0);
+    plan.partitions = 1;
+    plan.producers = 0;
+    plan.members = 0;
+    plan.workers = 0;
     (plan.has_operator, plan.is_new, plan.cores) = (false, false, plan.cores.min(2));
     for fault in &mut plan.faults {
         fault.after += Duration::from_millis(rng.between(200, 900));

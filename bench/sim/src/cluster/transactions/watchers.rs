@@ -9,10 +9,8 @@ use std::rc::Rc;
 
 impl TransactionalTopic {
     pub(super) async fn follow(self: Rc<Self>, partition: u32) {
-        let (mut reader, mut rng) = (
-            Reader::new(&self, partition, None),
-            rng::stream(self.context.plan.seed, 0xa020 + u64::from(partition)),
-        );
+        let mut reader = Reader::new(&self, partition, None);
+        let mut rng = rng::stream(self.context.plan.seed, 0xa020 + u64::from(partition));
         while !self.context.is_over() {
             if self.context.plan.has_racks {
                 reader.move_to(rng.index(self.context.plan.nodes));
@@ -25,7 +23,8 @@ impl TransactionalTopic {
     }
 
     pub(super) async fn watch_last_stable_offset(self: Rc<Self>, partition: u32) {
-        let (mut reader, mut highest) = (Reader::new(&self, partition, None), 0);
+        let mut reader = Reader::new(&self, partition, None);
+        let mut highest = 0;
         while !self.context.is_over() {
             let finished = *self.finished.borrow();
             let stable = reader.end(true).await;
@@ -54,7 +53,8 @@ impl TransactionalTopic {
                 .0
                 .iter()
                 .rposition(|one| one.writer == writer && one.has_offset && one.fate == Fate::Committed);
-            let (offset, group) = (reader.group_offset(writer, false).await, name_of(writer));
+            let offset = reader.group_offset(writer, false).await;
+            let group = name_of(writer);
             self.check(&group, offset.map_or(Ok(()), |index| self.history.borrow_mut().observe(index)));
             if offset < committed {
                 self.report(

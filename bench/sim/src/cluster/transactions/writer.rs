@@ -51,8 +51,10 @@ impl Writer {
     }
 
     async fn transact(&mut self) -> Result<(), Fenced> {
-        let (topic, commits) = (self.topic.clone(), self.rng.ratio(2, 3));
-        let (index, mut partition) = (topic.begin_transaction(self.index), 0);
+        let topic = self.topic.clone();
+        let commits = self.rng.ratio(2, 3);
+        let index = topic.begin_transaction(self.index);
+        let mut partition = 0;
         topic.context.log_verbose(|| format!("writer {} begins transaction {index}", self.index));
         for _ in 0..self.rng.between(1, 4) {
             partition = self.rng.index(PARTITIONS as usize);
@@ -127,7 +129,8 @@ impl Writer {
         api: Api,
         request: impl Encodable + 'static,
     ) {
-        let (topic, delay) = (self.topic.clone(), Duration::from_micros(self.rng.skewed(10, 1_000_000)));
+        let topic = self.topic.clone();
+        let delay = Duration::from_micros(self.rng.skewed(10, 1_000_000));
         let mut client = topic.client(0).with_dialect(self.producer.dialect);
         client.connect_to(self.producer.clients[partition].node());
         drop(self.topic.context.backend.spawn(async move {

@@ -159,11 +159,14 @@ impl History {
     /// Checks that the batches hold only what was sent, in order. Returns the offsets of their records, and the
     /// range that the batches span.
     pub(super) fn check_batches(&self, run: &[u8]) -> Result<(Vec<u64>, Range<u64>), Violation> {
-        let (mut offsets, mut span) = (Vec::new(), None::<Range<u64>>);
+        let mut offsets = Vec::new();
+        let mut span = None::<Range<u64>>;
         let mut batches = Batches::new(run);
         for batch in batches.by_ref() {
-            let (base, next) = (batch.base_offset().0, batch.next_offset().0);
-            let (sent, found) = (self.batches.get(&base), BatchHeader::of(&batch, base));
+            let base = batch.base_offset().0;
+            let next = batch.next_offset().0;
+            let sent = self.batches.get(&base);
+            let found = BatchHeader::of(&batch, base);
             if sent != Some(&found) || span.as_ref().is_some_and(|span| span.end > base) {
                 let what = format!("the batch at {base} after {span:?} is {found:?}, but {sent:?} was sent");
                 return violated(Invariant::OffsetsAreStable, what);
@@ -189,7 +192,8 @@ impl History {
         let mut scratch = Vec::new();
         for record in records::open(batch, &mut scratch, OPEN_BYTES_MAX).map_err(corrupt)? {
             let mut record = record.map_err(corrupt)?;
-            let (offset, sent) = (record.offset.0, self.record(record.offset.0));
+            let offset = record.offset.0;
+            let sent = self.record(record.offset.0);
             let is_same = record.key == sent.key.as_deref()
                 && record.value == sent.value.as_deref()
                 && record.headers.next().and_then(|header| header.value) == sent.header.as_deref()

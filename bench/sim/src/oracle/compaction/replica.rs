@@ -57,7 +57,8 @@ pub fn check_replica(history: &History, replica: &StoredReplica, now: u64) -> Re
 
 /// Checks that the order allows the removal of a record, and that the replica's horizon accounts for it.
 fn check_ordered(history: &History, replica: &StoredReplica, offset: u64) -> Result<(), Violation> {
-    let (up_to, horizon) = (replica.ordered_up_to.0, replica.ordered_horizon.0);
+    let up_to = replica.ordered_up_to.0;
+    let horizon = replica.ordered_horizon.0;
     if history.successors(offset, up_to).next().is_some() {
         return Ok(());
     }
@@ -80,7 +81,8 @@ fn check_cleaned_offsets(
     present: &[u64],
 ) -> Result<(), Violation> {
     for segment in replica.segments.iter().filter(|segment| segment.end_offset > replica.log_start) {
-        let (base, cleaned) = (segment.base_offset.0, segment.cleaned.0);
+        let base = segment.base_offset.0;
+        let cleaned = segment.cleaned.0;
         if segment.cleaned.max(replica.log_start) < replica.horizon {
             let what =
                 format!("segment {base} is cleaned to {cleaned}, below the horizon {}", replica.horizon);

@@ -44,7 +44,8 @@ pub(super) struct Commits {
 
 impl Commits {
     pub(super) fn requested(&mut self, offsets: &[(PartitionName, u64)], now: u64) -> CommitId {
-        (self.count, self.latest) = (self.count + 1, now);
+        self.count = self.count + 1;
+        self.latest = now;
         let id = CommitId(self.count);
         for (name, offset) in offsets {
             let commit = Commit { id, offset: *offset, requested_at: now, acked: None, over_at: None };

@@ -20,7 +20,8 @@ impl Owners {
         partitions: &[PartitionName],
         findings: &mut Findings,
     ) {
-        let (generation, who) = (to.generation, to.who());
+        let generation = to.generation;
+        let who = to.who();
         let response = self.0.entry(generation).or_default();
         for (other, theirs) in response.iter() {
             if other == who && theirs != partitions {

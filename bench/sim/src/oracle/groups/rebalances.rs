@@ -40,7 +40,8 @@ impl RebalanceCauses {
     pub(super) fn process_gone(&mut self, now: u64) {
         self.may_rebalance |= self.open > 0 || self.has_lost_response;
         self.may_rebalance |= !self.members.values().all(|last_contact| self.is_alive(last_contact, now));
-        (self.open, self.has_lost_response) = (0, false);
+        self.open = 0;
+        self.has_lost_response = false;
         self.returning.clear();
     }
 

@@ -73,7 +73,8 @@ impl Dialect {
     /// Asserts that the node advertises every version that this client needs.
     pub(super) fn assert_supported_by(self, node: &ApiVersionsResponse) {
         for (api, ..) in VERSIONS {
-            let (key, version) = (api.row().key, self.version(api));
+            let key = api.row().key;
+            let version = self.version(api);
             let spoken = node
                 .api_keys
                 .iter()

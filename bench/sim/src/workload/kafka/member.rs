@@ -142,7 +142,8 @@ impl MemberTask {
             self.backend.sleep(Duration::from_millis(50)).await;
             let now_behind = self.behind();
             if now_behind != behind {
-                (until, behind) = (self.backend.now().plus(within), now_behind);
+                until = self.backend.now().plus(within);
+                behind = now_behind;
             }
         }
         self.shared.count("members that reached the end of all partitions", 1);

@@ -211,7 +211,8 @@ impl KafkaProducerTask {
     ) -> Option<(PartitionName, PendingBatch)> {
         let own = self.own.clone();
         let mut kept = own.lock();
-        let (identity, identities) = (kept.identity, kept.identities);
+        let identity = kept.identity;
+        let identities = kept.identities;
         let partition_state = kept.partitions.get_mut(&key)?;
         if partition_state.open.len() == turn && fresh {
             let sequence = identity.map(|(producer_id, producer_epoch)| Sequence {
@@ -236,7 +237,8 @@ impl KafkaProducerTask {
         let is_large = self.rng.below(100) < self.large;
         let count = if is_large { 1 } else { self.rng.skewed(1, RECORDS_MAX) };
         let bytes_max = if is_large { LARGE_BYTES } else { SMALL_BYTES };
-        let (now, wall) = (self.backend.now().0, UnixMillis(self.backend.wall_ms()));
+        let now = self.backend.now().0;
+        let wall = UnixMillis(self.backend.wall_ms());
         let kind = if self.own.is_idempotent { ProducerKind::Idempotent } else { ProducerKind::Free };
         let records = (0..count).map(|_| {
             let len = self.rng.skewed(VALUE_BYTES_MIN as u64, bytes_max) as usize;

@@ -116,7 +116,8 @@ fn the_horizon_and_the_cleaned_offsets_must_be_true() {
 #[test]
 fn a_consumer_that_keeps_up_must_receive_the_tombstone_of_its_value() {
     let second_fetch = |first_at: u64, offsets: &[u64]| {
-        let (history, mut consumer) = (history(), Consumer::at(0));
+        let history = history();
+        let mut consumer = Consumer::at(0);
         consumer.fetched(&history, &batches(&[0, 1]), (first_at * SECOND, first_at * SECOND)).unwrap();
         consumer
             .fetched(&history, &batches(offsets), (9 * SECOND, 9 * SECOND))

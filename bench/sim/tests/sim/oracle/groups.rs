@@ -62,7 +62,8 @@ fn commits_after(happens: impl Fn(&mut Oracle), by: &Credentials, requested_at: 
 
 #[test]
 fn a_commit_of_a_former_member_is_found() {
-    let (one, named) = (member(1, "a"), of_static(1, "a"));
+    let one = member(1, "a");
+    let named = of_static(1, "a");
     let next = |oracle: &mut Oracle| assign(oracle, &member(2, "b"), &[0], 10);
     let left = |oracle: &mut Oracle| oracle.groups.left(GROUP, "a", 10);
     let replaced = |oracle: &mut Oracle| assign(oracle, &of_static(1, "b"), &[0], 10);

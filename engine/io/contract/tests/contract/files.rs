@@ -141,7 +141,8 @@ pub(crate) fn concurrent_writes_all_complete<M: Machine>(fixture: Fixture<M>) {
         let file = created(&backend, &dir.join("f")).await;
         let writes: Vec<_> = (0..64u8)
             .map(|n| {
-                let (file, buf) = (file.clone(), filled(&backend, 1, n));
+                let file = file.clone();
+                let buf = filled(&backend, 1, n);
                 let ways = [Durability::Durable, Durability::Background, Durability::Volatile];
                 let durability = ways[usize::from(n % 3)];
                 backend.spawn(async move { write(&file, buf, u64::from(n), durability).await })

@@ -15,7 +15,8 @@ fn fixtures() -> impl Iterator<Item = Fixture<AnyMachine>> {
         let mut cpus = cpus_allowed().unwrap();
         // On a machine with one CPU, both cores share it.
         cpus.push(cpus[0]);
-        let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
+        let spin = Duration::ZERO;
+        let dsync = DsyncMethod::ODsync;
         let machine = if is_glommio {
             AnyMachine::Glommio(GlommioMachine::new(GlommioConfig {
                 cpus,

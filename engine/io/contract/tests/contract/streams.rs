@@ -78,7 +78,8 @@ pub(crate) fn a_slow_reader_applies_backpressure<M: Machine>(fixture: Fixture<M>
         let (client, server) = connected(&backend).await;
         let slice = pattern(SLICE_BYTES);
         let written = Rc::new(Cell::new(false));
-        let (slices, flag) = (vec![slice.clone(); SLICES], Rc::clone(&written));
+        let slices = vec![slice.clone(); SLICES];
+        let flag = Rc::clone(&written);
         let writer = backend.spawn(async move {
             client.write(slices).await.0.unwrap();
             flag.set(true);
@@ -127,7 +128,8 @@ pub(crate) fn a_dropped_read_loses_nothing<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         let (client, server) = connected(&backend).await;
         let sent = pattern(20_000);
-        let (task, bytes) = (backend.clone(), sent.clone());
+        let task = backend.clone();
+        let bytes = sent.clone();
         let writer = backend.spawn(async move {
             for part in bytes.chunks(100) {
                 send(&client, part).await.unwrap();
@@ -191,7 +193,9 @@ pub(crate) fn both_directions_run_at_once<M: Machine>(fixture: Fixture<M>) {
         let ends = [client, server].map(Rc::new);
         let mut tasks = Vec::new();
         for end in &ends {
-            let (reading, writing, sent) = (Rc::clone(end), Rc::clone(end), bytes.clone());
+            let reading = Rc::clone(end);
+            let writing = Rc::clone(end);
+            let sent = bytes.clone();
             let len = bytes.len();
             let writer = backend.spawn(async move { writing.write(vec![sent]).await.0.unwrap() });
             let reader = backend.spawn(async move {

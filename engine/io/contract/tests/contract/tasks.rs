@@ -13,7 +13,8 @@ pub(crate) fn timers_fire_in_order_and_never_early<M: Machine>(fixture: Fixture<
         let waits: Vec<_> = [600u64, 50, 350, 200, 0]
             .into_iter()
             .map(|ms| {
-                let (task, fired) = (backend.clone(), Rc::clone(&fired));
+                let task = backend.clone();
+                let fired = Rc::clone(&fired);
                 backend.spawn(async move {
                     let start = task.now();
                     task.sleep(Duration::from_millis(ms)).await;
@@ -36,7 +37,8 @@ pub(crate) fn a_task_runs_detached_or_returns_its_value<M: Machine>(fixture: Fix
     fixture.one_core(|backend, _| async move {
         assert_eq!(backend.core(), Core(0));
         let ran = Rc::new(Cell::new(false));
-        let (task, flag) = (backend.clone(), Rc::clone(&ran));
+        let task = backend.clone();
+        let flag = Rc::clone(&ran);
         drop(backend.spawn(async move {
             task.sleep(Duration::from_millis(1)).await;
             flag.set(true);
@@ -67,7 +69,9 @@ pub(crate) fn yielding_loops_starve_no_task<M: Machine>(fixture: Fixture<M>) {
         let rounds = Rc::new([Cell::new(0u64), Cell::new(0)]);
         let loops: Vec<_> = (0..2)
             .map(|n| {
-                let (task, stop, rounds) = (backend.clone(), Rc::clone(&stop), Rc::clone(&rounds));
+                let task = backend.clone();
+                let stop = Rc::clone(&stop);
+                let rounds = Rc::clone(&rounds);
                 backend.spawn(async move {
                     while !stop.get() {
                         rounds[n].set(rounds[n].get() + 1);
@@ -92,7 +96,8 @@ pub(crate) fn entropy_varies_and_clocks_advance<M: Machine>(fixture: Fixture<M>)
     fixture.one_core(|backend, _| async move {
         let draws: Vec<u64> = (0..8).map(|_| backend.entropy()).collect();
         assert!(draws.windows(2).all(|pair| pair[0] != pair[1]), "entropy repeats");
-        let (mono, wall) = (backend.now(), backend.wall_ms());
+        let mono = backend.now();
+        let wall = backend.wall_ms();
         backend.sleep(Duration::from_millis(30)).await;
         assert!(backend.now().since(mono) >= Duration::from_millis(30));
         // This can fail if the real wall clock is set during the test, which is very unlikely.

@@ -68,7 +68,9 @@ impl ClusterMachine {
             run.processes.push((self.number, Rc::clone(&process)));
             process
         };
-        let (world, wire, id) = (self.world.clone(), Rc::clone(&self.cluster.0.wire), process.id);
+        let world = self.world.clone();
+        let wire = Rc::clone(&self.cluster.0.wire);
+        let id = process.id;
         process.set_clean_up(move || {
             world.process_gone(id);
             wire.process_gone(id);

@@ -161,7 +161,8 @@ impl Wire {
     /// Connects or is refused; `None` if the server is unreachable.
     fn connect(&self, client: Endpoint, address: SocketAddr, exposure: Exposure) -> Option<io::Result<End>> {
         let machine = self.server(client.machine, address.ip())?;
-        let (there, back) = (self.link(client.machine, machine), self.link(machine, client.machine));
+        let there = self.link(client.machine, machine);
+        let back = self.link(machine, client.machine);
         if there.cut || back.cut || !self.machines.borrow()[machine].is_on.get() {
             return None;
         }

@@ -15,8 +15,11 @@ fn the_wall_clock_jumps_both_ways_within_its_bound_and_the_other_clock_does_not(
         faults.clock.wall_error_max = bound;
     });
     run(&world, 3, move |backend| async move {
-        let (start, mono) = (backend.wall_ms(), backend.now());
-        let (mut back, mut ahead, mut last) = (0, 0, start);
+        let start = backend.wall_ms();
+        let mono = backend.now();
+        let mut back = 0;
+        let mut ahead = 0;
+        let mut last = start;
         for _ in 0..1000 {
             backend.sleep(Duration::from_secs(10)).await;
             let wall = backend.wall_ms();

@@ -22,16 +22,19 @@ fn a_core_that_stalls_runs_nothing_while_the_others_go_on() {
         move |backend: MemBackend| async move {
             let me = backend.core().0;
             // Two tasks each: a stall stops both.
-            let (task, count) = (backend.clone(), Arc::clone(&turns));
+            let task = backend.clone();
+            let count = Arc::clone(&turns);
             drop(backend.spawn(async move {
                 loop {
                     task.sleep(Duration::from_millis(1)).await;
                     count[me].fetch_add(1, Ordering::Relaxed);
                 }
             }));
-            let (mut frozen, mut longest) = (0, Duration::ZERO);
+            let mut frozen = 0;
+            let mut longest = Duration::ZERO;
             for _ in 0..5000 {
-                let (before, start) = (turns[0].load(Ordering::Relaxed), backend.now());
+                let before = turns[0].load(Ordering::Relaxed);
+                let start = backend.now();
                 let other = turns[1 - me].load(Ordering::Relaxed);
                 backend.sleep(Duration::from_millis(1)).await;
                 let gap = backend.now().since(start);

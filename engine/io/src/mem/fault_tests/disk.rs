@@ -13,7 +13,8 @@ fn a_read_error_is_transient_and_hits_only_the_named_files() {
     filled(&world, "/log", 1);
     filled(&world, "/other", 1);
     run(&world, 2, |backend| async move {
-        let (log, other) = (open(&backend, "/log").await, open(&backend, "/other").await);
+        let log = open(&backend, "/log").await;
+        let other = open(&backend, "/other").await;
         let mut failed = 0;
         for _ in 0..100 {
             other.read_at(0, BLOCK_BYTES).await.unwrap();
@@ -54,7 +55,8 @@ fn bad_sectors_stay_bad_until_they_are_written_again() {
         write(&backend, &file, 1, 9, Durability::Durable).await.unwrap();
         assert_eq!(file.read_at(BLOCK, BLOCK_BYTES).await.unwrap(), [9; BLOCK_BYTES][..]);
     });
-    let (fault_counts, corruptions) = (world.fault_counts(), world.corruptions());
+    let fault_counts = world.fault_counts();
+    let corruptions = world.corruptions();
     assert_eq!((fault_counts["bad_sectors"], fault_counts["bad_sector_read"]), (1, 10));
     assert_eq!(
         (corruptions.len(), corruptions[0].fault, corruptions[0].path.as_path()),
@@ -239,7 +241,8 @@ fn the_hook_decides_what_may_be_corrupted() {
         path == Path::new("/poor") && position >= BLOCK && position + len <= 2 * BLOCK
     })));
     run(&world, 3, |backend| async move {
-        let (file, poor) = (open(&backend, "/f").await, open(&backend, "/poor").await);
+        let file = open(&backend, "/f").await;
+        let poor = open(&backend, "/poor").await;
         for n in 0..4 {
             write(&backend, &file, n, n as u8 + 1, Durability::Durable).await.unwrap();
             write(&backend, &poor, n, n as u8 + 1, Durability::Durable).await.unwrap();

@@ -22,35 +22,48 @@ fn disk(faults: &mut Faults) {
     disk.misdirected_write = Rate::per_million(50_000).at_most(5).into();
     disk.lost_write = Rate::per_million(50_000).at_most(5).into();
     disk.bit_rot = Frequency::every(Duration::from_millis(5)).at_most(50);
-    (disk.read_error, disk.write_error, disk.flush_error, disk.dir_flush_error) =
-        (often(), often(), often(), often());
+    disk.read_error = often();
+    disk.write_error = often();
+    disk.flush_error = often();
+    disk.dir_flush_error = often();
     disk.bad_sectors = Rate::per_million(50_000).at_most(3).into();
-    (disk.slow, disk.slow_max) = (often(), Duration::from_millis(500));
-    (disk.squeeze, disk.squeeze_free_max) = (Frequency::every(Duration::from_millis(20)), 2 * BLOCK);
+    disk.slow = often();
+    disk.slow_max = Duration::from_millis(500);
+    disk.squeeze = Frequency::every(Duration::from_millis(20));
+    disk.squeeze_free_max = 2 * BLOCK;
 }
 
 fn net(faults: &mut Faults) {
     let net = &mut faults.net;
     net.hit_per_million = 700_000;
     let often = Rate::per_million(20_000);
-    (net.refused_connect, net.lost_connect, net.stall) = (often, often, often);
-    (net.reset, net.half_close, net.one_way_cut, net.black_hole, net.dead) =
-        (often, often, often, often, often);
+    net.refused_connect = often;
+    net.lost_connect = often;
+    net.stall = often;
+    net.reset = often;
+    net.half_close = often;
+    net.one_way_cut = often;
+    net.black_hole = often;
+    net.dead = often;
     net.stall_max = Duration::from_millis(200);
 }
 
 fn clock(faults: &mut Faults) {
     let clock = &mut faults.clock;
-    (clock.wall_jump, clock.wall_error_max) =
-        (Frequency::every(Duration::from_millis(50)), Duration::from_secs(9000));
-    (clock.core_ahead_max, clock.core_drift_ppm_max) = (Duration::from_millis(3), 300);
-    (clock.late_timer, clock.late_timer_max) = (Rate::per_million(100_000), Duration::from_millis(300));
+    clock.wall_jump = Frequency::every(Duration::from_millis(50));
+    clock.wall_error_max = Duration::from_secs(9000);
+    clock.core_ahead_max = Duration::from_millis(3);
+    clock.core_drift_ppm_max = 300;
+    clock.late_timer = Rate::per_million(100_000);
+    clock.late_timer_max = Duration::from_millis(300);
 }
 
 fn cores(faults: &mut Faults) {
     let cores = &mut faults.cores;
-    (cores.stall, cores.stall_max) = (Rate::per_million(5_000), Duration::from_millis(100));
-    (cores.late_message, cores.late_message_max) = (Rate::per_million(50_000), Duration::from_millis(50));
+    cores.stall = Rate::per_million(5_000);
+    cores.stall_max = Duration::from_millis(100);
+    cores.late_message = Rate::per_million(50_000);
+    cores.late_message_max = Duration::from_millis(50);
 }
 
 fn everything(faults: &mut Faults) {
@@ -126,7 +139,8 @@ fn run_three_times(seed: u64, set: fn(&mut Faults)) -> (Vec<u64>, MemWorld) {
 fn the_same_seed_and_the_same_faults_are_the_same_run() {
     for set in [disk, net, clock, cores, everything] {
         for seed in 0..2 {
-            let ((first, one), (second, other)) = (run_three_times(seed, set), run_three_times(seed, set));
+            let (first, one) = run_three_times(seed, set);
+            let (second, other) = run_three_times(seed, set);
             assert_eq!(first, second, "seed {seed}");
             assert_eq!(one.fault_counts(), other.fault_counts());
             assert_eq!(one.corruptions(), other.corruptions());
@@ -212,7 +226,8 @@ fn enabling_one_fault_does_not_shift_the_draws_of_another() {
     let alone = failed(|faults| faults.disk.read_error = often());
     let beside = failed(|faults| {
         faults.disk.read_error = often();
-        (faults.disk.slow, faults.disk.slow_max) = (always(), Duration::from_millis(3));
+        faults.disk.slow = always();
+        faults.disk.slow_max = Duration::from_millis(3);
         clock(faults);
         cores(faults);
     });

@@ -170,7 +170,8 @@ fn a_black_hole_silently_takes_bytes_until_the_buffers_are_full() {
         send(&near, b"x").await.unwrap();
         send(&far, b"y").await.unwrap();
         let near = std::rc::Rc::new(near);
-        let (taken, writer) = (std::rc::Rc::new(std::cell::Cell::new(0)), near.clone());
+        let taken = std::rc::Rc::new(std::cell::Cell::new(0));
+        let writer = near.clone();
         let shared = taken.clone();
         drop(backend.spawn(async move {
             let chunk = Bytes::from(vec![7; 16 * 1024]);
@@ -257,7 +258,8 @@ fn connections_reset(net: impl Fn(&mut NetFaults)) -> usize {
         let listener = backend.listen(([127, 0, 0, 1], PORT).into()).await.unwrap();
         for _ in 0..40 {
             let (near, far) = join2(backend.connect(listener.local_addr()), listener.accept()).await;
-            let (near, far) = (near.unwrap(), far.unwrap());
+            let near = near.unwrap();
+            let far = far.unwrap();
             if send(&near, b"first").await.is_ok() {
                 receive(&far, 5).await.unwrap();
                 // A connection that is not exposed never is.

@@ -27,7 +27,8 @@ struct Write {
 
 /// Writes `appends` appends, some grouped into one write, and closes the journal.
 fn closed(appends: u64) -> Closed {
-    let (world, spec) = (MemWorld::new(), small());
+    let world = MemWorld::new();
+    let spec = small();
     formatted(&world, &spec);
     let main_spec = spec.clone();
     let main = move |backend: MemBackend| async move {
@@ -391,7 +392,8 @@ fn corruption_stays_reported_until_its_file_is_released() {
 }
 
 fn stays_reported(closed_journal: &Closed) {
-    let (world, spec) = (MemWorld::new(), closed_journal.spec.clone());
+    let world = MemWorld::new();
+    let spec = closed_journal.spec.clone();
     formatted(&world, &spec);
     let write = &closed_journal.writes[1.min(closed_journal.writes.len() - 1)];
     let broken = closed_journal.with(write.slot, |image| image[places(write).0 + 80] ^= 1);

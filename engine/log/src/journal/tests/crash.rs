@@ -68,7 +68,8 @@ async fn incarnation(
     tell(Event::Opened(seen.frames, Box::new(report.clone())));
     let journal =
         Rc::new(Journal::open(&backend, spec.clone(), &report).await.expect("a fresh file is begun"));
-    let (writing, ack) = (Rc::clone(&journal), tell.clone());
+    let writing = Rc::clone(&journal);
+    let ack = tell.clone();
     drop(backend.spawn(async move {
         writing.run_writer(move |durable| ack(Event::Acked(durable))).await.expect("nothing failed");
     }));
@@ -169,14 +170,17 @@ impl History {
 /// Runs several incarnations of one journal, each ended by a power loss. Returns the newest file's sequence
 /// number.
 fn crashes(seed: u64, lives: u64) -> u64 {
-    let (world, spec) = (MemWorld::new(), small());
+    let world = MemWorld::new();
+    let spec = small();
     formatted(&world, &spec);
     let mut rng = Rng::new(seed);
     let mut history = History { next_index: 1, ..History::default() };
     for number in 0..lives {
         world.crash(rng.below(1 << 30));
         let (tx, events) = mpsc::channel();
-        let (life_spec, next_index, life_seed) = (spec.clone(), history.next_index, rng.below(1 << 30));
+        let life_spec = spec.clone();
+        let next_index = history.next_index;
+        let life_seed = rng.below(1 << 30);
         let time = Duration::from_micros(500 + rng.below(60_000) / (1 + rng.below(8)));
         let machine = MemMachine::new(world.clone(), rng.below(1 << 30)).stop_after(time);
         run::<(), _>(machine, move |backend| incarnation(backend, life_spec, tx, next_index, life_seed));

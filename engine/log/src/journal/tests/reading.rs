@@ -58,7 +58,8 @@ fn a_scan_in_several_reads_finds_every_write_and_every_corruption() {
     assert!(report.writes > 10 && report.bytes > 2 * spec.file_bytes, "{report:?}");
     let mut rng = Rng::new(8);
     for _ in 0..6 {
-        let (slot, byte) = (rng.below(3) as usize, rng.below(spec.file_bytes));
+        let slot = rng.below(3) as usize;
+        let byte = rng.below(spec.file_bytes);
         world.corrupt(spec.file_path(slot), byte, 1).expect("there");
         let (on_disk, report) = scanned_on_disk(&world, &spec);
         let (in_memory, same) = scanned(&spec, &images(&world, &spec));
@@ -113,7 +114,8 @@ fn a_lost_newest_file_is_reported_and_an_empty_directory_is_rejected() {
     let world = filled(&spec, 70);
     let (all, report) = scanned_on_disk(&world, &spec);
     let newest = report.files.iter().rfind(|file| file.state == FileState::Live).expect("live files");
-    let (seq, slot) = (newest.span.seq, newest.slot.expect("it is there"));
+    let seq = newest.span.seq;
+    let slot = newest.slot.expect("it is there");
     let lost = |report: &ScanReport| {
         let newest = report.files.iter().rfind(|file| file.state != FileState::Free).expect("it is known");
         (newest.span.seq, newest.state, newest.slot)
@@ -150,7 +152,8 @@ fn unreadable_and_truncated_ranges_read_as_zeros() {
     let spec = large();
     let world = filled(&spec, 20);
     let compare = |images: &[Bytes]| {
-        let ((on_disk, report), (in_memory, same)) = (scanned_on_disk(&world, &spec), scanned(&spec, images));
+        let (on_disk, report) = scanned_on_disk(&world, &spec);
+        let (in_memory, same) = scanned(&spec, images);
         assert_eq!((on_disk.writes, on_disk.lost), (in_memory.writes, in_memory.lost));
         assert_eq!((report.end, report.durable, report.torn), (same.end, same.durable, same.torn));
     };

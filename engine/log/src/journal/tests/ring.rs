@@ -10,7 +10,8 @@ fn large(index: u64) -> Frame {
 
 #[test]
 fn the_ring_wraps_around_and_keeps_unreleased_files() {
-    let (world, spec) = (MemWorld::new(), small());
+    let world = MemWorld::new();
+    let spec = small();
     formatted(&world, &spec);
     let main_spec = spec.clone();
     let main = move |backend: MemBackend| async move {
@@ -23,10 +24,13 @@ fn the_ring_wraps_around_and_keeps_unreleased_files() {
             journal.append([large(index)]);
             backend.sleep(Duration::from_micros(200)).await;
         }
-        let (turns, live, free) = (journal.turns(), journal.live_files(), journal.free_files());
+        let turns = journal.turns();
+        let live = journal.live_files();
+        let free = journal.free_files();
         journal.close();
         writer.await.expect("nothing failed");
-        let (seen, acks) = (ScanLog::scan(&backend, &main_spec).await, acks.try_iter().collect::<Vec<_>>());
+        let seen = ScanLog::scan(&backend, &main_spec).await;
+        let acks = acks.try_iter().collect::<Vec<_>>();
         (turns, live, free, seen.frames(), acks)
     };
     let (turns, live, free, frames, acks) = run(MemMachine::new(world, 4), main).expect("it ends");
@@ -50,7 +54,8 @@ impl ScanLog {
 
 #[test]
 fn admitted_appends_always_fit_without_the_reserved_files() {
-    let (world, spec) = (MemWorld::new(), small());
+    let world = MemWorld::new();
+    let spec = small();
     formatted(&world, &spec);
     let main_spec = spec.clone();
     let main = move |backend: MemBackend| async move {
@@ -82,7 +87,8 @@ fn admitted_appends_always_fit_without_the_reserved_files() {
 
 #[test]
 fn a_ring_without_a_free_file_grows_by_one() {
-    let (world, spec) = (MemWorld::new(), small());
+    let world = MemWorld::new();
+    let spec = small();
     formatted(&world, &spec);
     let main_spec = spec.clone();
     let main = move |backend: MemBackend| async move {
@@ -110,7 +116,8 @@ fn a_ring_without_a_free_file_grows_by_one() {
 
 #[test]
 fn a_ring_that_grew_gets_back_to_its_size_and_loses_nothing() {
-    let (world, spec) = (MemWorld::new(), small());
+    let world = MemWorld::new();
+    let spec = small();
     formatted(&world, &spec);
     for start in 0..12 {
         let main_spec = spec.clone();
@@ -150,7 +157,8 @@ fn a_ring_that_grew_gets_back_to_its_size_and_loses_nothing() {
 
 #[test]
 fn restarts_without_appends_use_no_files() {
-    let (world, spec) = (MemWorld::new(), small());
+    let world = MemWorld::new();
+    let spec = small();
     formatted(&world, &spec);
     for start in 0..20 {
         let main_spec = spec.clone();
@@ -173,7 +181,8 @@ fn restarts_without_appends_use_no_files() {
 
 #[test]
 fn a_truncated_file_is_preallocated_again_before_reuse() {
-    let (world, spec) = (MemWorld::new(), small());
+    let world = MemWorld::new();
+    let spec = small();
     formatted(&world, &spec);
     world.cut(spec.file_path(0), BLOCK_BYTES as u64).expect("there");
     let main_spec = spec.clone();
@@ -192,7 +201,8 @@ fn a_truncated_file_is_preallocated_again_before_reuse() {
 #[test]
 fn a_file_created_by_a_killed_process_is_made_durable_before_any_ack_in_it() {
     for seed in 0..8 {
-        let (world, spec) = (MemWorld::new(), small());
+        let world = MemWorld::new();
+        let spec = small();
         formatted(&world, &spec);
         let main_spec = spec.clone();
         // The process is killed before it fsyncs the directory.

@@ -15,7 +15,8 @@ struct Open {
 }
 
 fn open() -> Open {
-    let (world, spec) = (MemWorld::new(), small());
+    let world = MemWorld::new();
+    let spec = small();
     formatted(&world, &spec);
     let before = images(&world, &spec)[0].clone();
     let main_spec = spec.clone();
@@ -85,7 +86,8 @@ fn a_write_with_any_subset_of_its_sectors_is_dropped_whole() {
     let open = open();
     let mut rng = Rng::new(5);
     for round in 0..400 {
-        let (last, chosen) = (rng.below(open.acks.len() as u64) as usize, rng.below(u64::MAX >> 1));
+        let last = rng.below(open.acks.len() as u64) as usize;
+        let chosen = rng.below(u64::MAX >> 1);
         open.check(last, |sector| chosen >> (sector % 31) & 1 == 1, &format!("round {round}"));
     }
 }
@@ -106,7 +108,8 @@ fn corruption_before_a_torn_write_is_reported() {
     let open = open();
     let last = open.acks.len() - 1;
     let acked = open.acks[last - 1];
-    let (start, torn_end) = (acked.lsn_start.0 as usize, open.acks[last].lsn_end.0 as usize);
+    let start = acked.lsn_start.0 as usize;
+    let torn_end = open.acks[last].lsn_end.0 as usize;
     let mut image = open.images[0].to_vec();
     image[start + 20] ^= 1;
     let kept = acked.lsn_end.0 as usize + SECTOR;

@@ -19,7 +19,8 @@ fn fail_next(op: DiskOp, pattern: &str) {
 fn with_journal<T: Send + 'static, F: Future<Output = T> + 'static>(
     main: impl FnOnce(MemBackend, Rc<Journal<MemBackend>>, mpsc::Receiver<Durable>, Writer) -> F + Send + 'static,
 ) -> (T, MemWorld) {
-    let (world, spec) = (MemWorld::new(), small());
+    let world = MemWorld::new();
+    let spec = small();
     formatted(&world, &spec);
     WORLD.set(Some(world.clone()));
     let main = move |backend: MemBackend| async move {
@@ -185,7 +186,8 @@ fn dropping_the_writer_stops_the_journal() {
 
 #[test]
 fn a_scan_fails_if_it_cannot_fsync_a_file() {
-    let (world, spec) = (MemWorld::new(), small());
+    let world = MemWorld::new();
+    let spec = small();
     formatted(&world, &spec);
     world.fail_next(DiskOp::Sync, "J0002");
     let main = move |backend: MemBackend| async move { scan(&backend, &spec, &mut ScanLog::default()).await };
@@ -223,7 +225,8 @@ fn formatting_rejects_a_used_journal_and_completes_an_interrupted_one() {
 #[test]
 fn formatting_fills_every_byte_with_random_data_and_reports_progress() {
     const MIB: u64 = 1 << 20;
-    let (world, spec) = (MemWorld::new(), JournalSpec { file_bytes: 5 * MIB / 2, files: 4, ..small() });
+    let world = MemWorld::new();
+    let spec = JournalSpec { file_bytes: 5 * MIB / 2, files: 4, ..small() };
     let format_all = |world: &MemWorld, seed| {
         let spec = spec.clone();
         let main = |backend: MemBackend| async move {

@@ -13,7 +13,8 @@ fn a_burst_postpones_flushes_until_it_ends_or_fills_half_of_the_cache() {
             let shard =
                 recover(&backend, ShardLogSpec { limits, ..spec() }, &mut NoopEngine).await.unwrap().log;
             shard.share_device(&Default::default());
-            let (writer, flusher) = (shard.clone(), shard.clone());
+            let writer = shard.clone();
+            let flusher = shard.clone();
             drop(backend.spawn(async move { writer.run_writer(Rc::new(NoopEngine)).await }));
             drop(backend.spawn(async move { flusher.run_segment_flusher(Rc::new(NoopEngine)).await }));
             let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());

@@ -92,8 +92,11 @@ impl Fixture {
             .first()
             .and_then(|raft_group| raft_group.restored.clone())
             .map(|restored| restored.entries);
-        let (recorder, failure) = (Rc::new(RecordingReplay::default()), Rc::new(Cell::new(None)));
-        let (writer, events, failed) = (shard.clone(), recorder.clone(), failure.clone());
+        let recorder = Rc::new(RecordingReplay::default());
+        let failure = Rc::new(Cell::new(None));
+        let writer = shard.clone();
+        let events = recorder.clone();
+        let failed = failure.clone();
         drop(
             backend.spawn(async move {
                 failed.set(writer.run_writer(events).await.err().map(|error| error.code))

@@ -219,7 +219,8 @@ fn checkpoint_concurrency_rises_when_the_journal_fills_and_descriptors_allow() {
                 next_file(&backend, &shard, &filler).await;
             }
             backend.world().hang_disk(Duration::from_secs(1));
-            let (freeing, spreading) = (shard.clone(), Rc::new(Flushing(Cell::new(0))));
+            let freeing = shard.clone();
+            let spreading = Rc::new(Flushing(Cell::new(0)));
             let events: Rc<dyn LogEvents> = spreading.clone();
             let freed = backend.spawn(async move { freeing.free_oldest(&events).await });
             backend.sleep(Duration::from_millis(500)).await;
@@ -237,7 +238,8 @@ fn a_file_is_freed_when_the_mark_of_an_idle_journal_starts_the_next_one() {
     run(&MemWorld::new(), 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let (shard, mut started_by_marks) = (&recovered.log, 0);
+        let shard = &recovered.log;
+        let mut started_by_marks = 0;
         let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, initial_point());
         drop(backend.spawn(shard.clone().run_checkpointer(Rc::new(NoopEngine))));
         while shard.journal().current_seq() < 12 {

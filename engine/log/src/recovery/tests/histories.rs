@@ -133,7 +133,8 @@ impl History {
     /// Writes a `Ready` with new entries, which may replace others, and a commit index.
     fn write(&mut self, raft_group: RaftGroupId, rng: &mut Rng) {
         let model = self.models.get_mut(&raft_group).expect("it is there");
-        let (before, mut first) = (model.committed(), model.log.len());
+        let before = model.committed();
+        let mut first = model.log.len();
         let replaces = rng.below(3) == 0;
         if replaces {
             // A new leader replaces the entries from some point after the commit index with at least one new
@@ -165,7 +166,8 @@ impl History {
         let model = self.models.get_mut(&raft_group).expect("it is there");
         let ahead = 1 + rng.below(20);
         let offset = model.begin.1.0 + model.committed() as u64 + rng.below(ahead + 1);
-        let (index, term) = (Index(model.hard_state.commit.0 + ahead), Term(model.hard_state.term.0 + 1));
+        let index = Index(model.hard_state.commit.0 + ahead);
+        let term = Term(model.hard_state.term.0 + 1);
         model.hard_state = HardState { term, vote: ReplicaId(1), commit: index };
         model.begin = (index, Offset(offset));
         model.log.clear();
@@ -225,7 +227,8 @@ async fn live(backend: MemBackend, seed: u64, sender: Sender<HistoryEvent>) {
     let log = recover(&backend, small_files(), &mut NoopEngine).await.expect("the directory is intact").log;
     let recorder = Rc::new(RecordingReplay { durable: Cell::new(0), sender });
     let events: Rc<dyn LogEvents> = recorder.clone();
-    let (writing, of_writer) = (log.clone(), events.clone());
+    let writing = log.clone();
+    let of_writer = events.clone();
     let writer = backend.spawn(async move { writing.run_writer(of_writer).await });
     let freeing = backend.spawn(log.clone().run_checkpointer(events));
     log.enable_feature(Feature::Cluster).await.expect("space");
@@ -256,7 +259,8 @@ async fn found(
     let restored = raft_group.restored.as_ref().expect("nothing is corrupt");
     assert_eq!(restored.check(), Ok(()));
     let model = models.get(&raft_group.log.raft_group())?;
-    let (begin, end) = (model.begin, raft_group.log.high_watermark());
+    let begin = model.begin;
+    let end = raft_group.log.high_watermark();
     let segments = raft_group.log.segments().expect("a partition");
     let budget = ReadBudget::new(1 << 20, 1 << 17);
     let mut log = Vec::new();
@@ -269,8 +273,8 @@ async fn found(
         }
         for batch in runs.iter().flat_map(|run| Batches::new(run)) {
             let index = Index(begin.0.0 + 1 + log.len() as u64);
-            let (term, data) =
-                (Term(batch.leader_epoch().max(0) as u32), Bytes::copy_from_slice(batch.bytes()));
+            let term = Term(batch.leader_epoch().max(0) as u32);
+            let data = Bytes::copy_from_slice(batch.bytes());
             log.push(Entry { index, term, kind: EntryKind::Batch, data });
         }
     }
@@ -294,7 +298,8 @@ fn any_crashed_history_recovers_to_a_state_of_the_model() {
         let main = move |backend| live(backend, seed, sender);
         MemMachine::new(world.clone(), seed).stop_after(end).run(vec![main]).expect("the run ends");
         world.crash(seed);
-        let (mut models, mut durable) = (vec![Models::new()], 0);
+        let mut models = vec![Models::new()];
+        let mut durable = 0;
         for received in received.try_iter() {
             match received {
                 HistoryEvent::Begun(next) => models.push(next),

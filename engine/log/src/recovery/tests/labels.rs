@@ -75,7 +75,8 @@ fn a_recovery_error_names_the_raft_group_and_the_shard_directory() {
         let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PARTITION, REPLICA, initial_point());
         let mut frame = crate::frames::of_reset(log.raft_group(), 0);
-        (frame.kind, frame.payload) = (journal::FrameKind::Checkpoint, Bytes::from_static(&[99]));
+        frame.kind = journal::FrameKind::Checkpoint;
+        frame.payload = Bytes::from_static(&[99]);
         recovered.log.journal().append([frame]);
         recovered.log.close();
         writer.await.expect("the disk is healthy");

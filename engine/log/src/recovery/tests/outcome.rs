@@ -114,8 +114,9 @@ pub(super) fn corrupt_frames(world: &MemWorld, hit: &[(u8, RaftGroupId, u32)]) {
     let mut at = 0;
     for (kind, raft_group, term) in hit {
         let is_it = |at: &usize| {
-            let (kind, raft_group, term) =
-                ([b'L', b'F', 1, *kind], raft_group.0.to_le_bytes(), term.to_le_bytes());
+            let kind = [b'L', b'F', 1, *kind];
+            let raft_group = raft_group.0.to_le_bytes();
+            let term = term.to_le_bytes();
             let frame = &file[*at..];
             frame[4..].starts_with(&kind)
                 && frame[32..].starts_with(&raft_group)

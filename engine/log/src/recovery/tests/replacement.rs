@@ -122,7 +122,8 @@ impl Fixture {
 
     /// The offsets of the batches that one read returns. Their bytes must be the original ones.
     async fn read_once(&self, from: u64) -> Result<Vec<u64>> {
-        let (budget, end) = (self.shard.budget(), self.log.high_watermark());
+        let budget = self.shard.budget();
+        let end = self.log.high_watermark();
         let bytes = self.segments().read(&self.backend, budget, Offset(from), end, 1 << 20).await?.concat();
         let offsets: Vec<u64> = Batches::new(&bytes).map(|batch| batch.base_offset().0).collect();
         assert!(bytes == offsets.iter().map(|offset| large(1, *offset).data).collect::<Vec<_>>().concat());
@@ -155,7 +156,8 @@ fn a_read_from_any_offset_returns_the_next_batch_that_is_left() {
         for from in 0..=12 {
             let next = kept.iter().find(|offset| **offset >= from);
             assert_eq!(fixture.read_once(from).await.expect("intact").first(), next, "from {from}");
-            let (backend, budget) = (&fixture.backend, fixture.shard.budget());
+            let backend = &fixture.backend;
+            let budget = fixture.shard.budget();
             let found =
                 fixture.segments().offset_for_time(backend, budget, Offset(from), UnixMillis(1)).await;
             assert_eq!(found.expect("intact").map(|(offset, _)| offset.0), next.copied());
@@ -216,7 +218,9 @@ async fn advance<T>(
 #[test]
 fn readers_continue_when_their_segment_is_replaced_and_deleted() {
     with_three_segments(|fixture| async move {
-        let (backend, segments, mut interrupted) = (&fixture.backend, fixture.segments(), 0);
+        let backend = &fixture.backend;
+        let segments = fixture.segments();
+        let mut interrupted = 0;
         for (kind, polls) in (0..3).flat_map(|kind| (1..6).map(move |polls| (kind, polls))) {
             fixture.compact(0..12, &KEPT).await;
             let mut reader = Box::pin(async {

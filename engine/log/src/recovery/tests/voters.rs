@@ -34,7 +34,8 @@ fn comes_back(
                 entries.retain(|entry| entry.index < first.index);
                 entries.extend(write.entries.iter().cloned());
             }
-            let (applied, commit) = (log.state().start.index, write.hard_state.expect("one").commit);
+            let applied = log.state().start.index;
+            let commit = write.hard_state.expect("one").commit;
             let newly = entries.iter().filter(|entry| entry.index > applied && entry.index <= commit);
             newly.for_each(|entry| shard.apply(&log, entry));
             if number == checkpoint {
@@ -168,7 +169,8 @@ fn a_corrupt_replica_with_peers_discards_uncommitted_entries_and_pins_no_file() 
             (Offset(5), Index(6))
         );
         let events: Rc<dyn LogEvents> = Rc::new(NoopEngine);
-        let (log, ended) = (recovered.log.clone(), Rc::new(std::cell::Cell::new(false)));
+        let log = recovered.log.clone();
+        let ended = Rc::new(std::cell::Cell::new(false));
         let received = ended.clone();
         drop(backend.spawn(async move { received.set(log.free_oldest(&events).await.expect("space")) }));
         backend.sleep(Duration::from_millis(50)).await;

@@ -18,7 +18,9 @@ impl<B: IoBackend> Segments<B> {
     pub async fn delete_unneeded(&self, backend: &B, log_start: Offset) -> Result<()> {
         self.trim(backend, log_start).await?;
         if let Some(state) = &mut self.inner_mut().compaction {
-            (state.replaced, state.aborted, state.is_list_recent) = (Vec::new(), Vec::new(), false);
+            state.replaced = Vec::new();
+            state.aborted = Vec::new();
+            state.is_list_recent = false;
         }
         self.remove_orphans(backend).await
     }
@@ -53,7 +55,8 @@ impl<B: IoBackend> Segments<B> {
             return Ok(());
         }
         if let Some(state) = &mut self.inner_mut().compaction {
-            (state.has_orphans, state.orphans_kept_for) = (false, None);
+            state.has_orphans = false;
+            state.orphans_kept_for = None;
         }
         self.remove_orphans(backend).await
     }

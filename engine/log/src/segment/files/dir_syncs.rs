@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn a_successful_fsync_covers_the_entries_created_before_it_started() {
-        let (dir_syncs, dir) = (DirSyncs::default(), Path::new("/t"));
+        let dir_syncs = DirSyncs::default();
+        let dir = Path::new("/t");
         let before = dir_syncs.now();
         let began = dir_syncs.begin();
         let meanwhile = dir_syncs.now();

@@ -153,16 +153,16 @@ impl ActiveSegment {
     /// Consumes and checksums the whole blocks, which are on disk or being written. They consist of the tail and of
     /// the batches that were placed after it.
     pub(crate) fn take<'a>(&mut self, partition_seed: u32, batches: impl Iterator<Item = &'a BatchRef>) {
-        let (seed, end) =
-            (SegmentSeed::new(partition_seed, self.base_offset), self.bytes - self.bytes % BLOCK);
+        let seed = SegmentSeed::new(partition_seed, self.base_offset);
+        let end = self.bytes - self.bytes % BLOCK;
         if self.flushed_bytes == end {
             return;
         }
         let tail = std::mem::take(&mut self.tail);
         self.advance(seed, &tail);
         for BatchRef { bytes, .. } in batches {
-            let (mut pieces, len) =
-                (BatchPieces::new(bytes), bytes.len().min((end - self.flushed_bytes) as usize));
+            let mut pieces = BatchPieces::new(bytes);
+            let len = bytes.len().min((end - self.flushed_bytes) as usize);
             self.advance_by(seed, len, |crc, piece| pieces.append(crc, piece.len()));
         }
     }

@@ -68,7 +68,8 @@ mod tests {
             terms.note(index, term);
         }
         let known: Vec<_> = (1..=13).map(|index| terms.of(index)).collect();
-        let (one, four) = (Some(1), Some(4));
+        let one = Some(1);
+        let four = Some(4);
         assert_eq!(known, [None, one, one, one, one, one, one, None, four, four, four, four, None]);
         terms.forget_below(8);
         assert_eq!(terms.of(7), None);

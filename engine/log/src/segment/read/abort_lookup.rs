@@ -32,7 +32,8 @@ impl<B: IoBackend> Segments<B> {
         };
         let mut aborted: Vec<_> =
             batches().filter_map(|batch| AbortedTransaction::of(batch.bytes())).collect();
-        let (end, mut next) = (last.next_offset(), last.next_offset());
+        let end = last.next_offset();
+        let mut next = last.next_offset();
         while let Some(range) = self.next_chunk_with_aborts(backend, budget, next, end).await? {
             let runs = self.read(backend, budget, range.start, range.end, CHUNK_BYTES).await?;
             next = range.end;

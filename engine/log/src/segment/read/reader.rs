@@ -132,10 +132,11 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
         let mut buf = self.backend.buf_unzeroed(len);
         buf.bytes_mut()[first - kept..first].copy_from_slice(self.buffer.from(self.position));
         self.buffer = ReadBuffer::default();
-        let (mut at, mut request_bytes) =
-            (first, (self.budget.request_bytes / CHUNK_BYTES).max(1) * CHUNK_BYTES);
+        let mut at = first;
+        let mut request_bytes = (self.budget.request_bytes / CHUNK_BYTES).max(1) * CHUNK_BYTES;
         while at < len && self.failed.is_none() {
-            let (position, mut blocks) = (start + (at - first) as u64, at..len.min(at + request_bytes));
+            let position = start + (at - first) as u64;
+            let mut blocks = at..len.min(at + request_bytes);
             let read;
             (read, buf) = self.read(&file, buf, &mut blocks, position).await;
             match read {
@@ -177,7 +178,8 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
     async fn verify(&mut self, chunks: &[u8], read: usize, position: u64) -> usize {
         // Let the reads that have waited for this one reach the device first.
         self.backend.yield_now().await;
-        let (seed, mut intact) = (SegmentSeed::of(self.segments.spec.seed, self.view.id()), 0);
+        let seed = SegmentSeed::of(self.segments.spec.seed, self.view.id());
+        let mut intact = 0;
         for (number, chunk) in ((position / CHUNK) as u32..).zip(chunks.chunks(CHUNK_BYTES)) {
             let fault = |at: usize, what| Some(ReadFault::new(&self.path(), position + at as u64, what));
             self.failed = match self.segments.entry(self.backend, self.view, number).await {

@@ -78,7 +78,9 @@ impl<B: IoBackend> Segments<B> {
         let first = times.next().unwrap_or(UNKNOWN_TIMESTAMP);
         let newest = times.fold(first, i64::max);
         let next = Rc::make_mut(&mut active);
-        (next.first_timestamp, next.max_timestamp, next.metas[0].max_timestamp) = (first, newest, newest);
+        next.first_timestamp = first;
+        next.max_timestamp = newest;
+        next.metas[0].max_timestamp = newest;
         self.inner_mut().active = Some(active);
         Ok(())
     }
@@ -178,7 +180,8 @@ mod tests {
             (1..=COUNT).for_each(|number| old.push(unknown(number)));
             old.flush(&backend, true, ROLL).await.expect("the disk is healthy");
             assert!(old.segments() > 3 && old.has_unknown_timestamps() && old.max_timestamp().is_none());
-            let (cutoff, all) = (UnixMillis(1_000 * COUNT as i64 - 5_000), Offset(u64::MAX));
+            let cutoff = UnixMillis(1_000 * COUNT as i64 - 5_000);
+            let all = Offset(u64::MAX);
             assert_eq!(old.expired_by_age(cutoff, all), None, "without timestamps nothing expires");
             // The index has no timestamps yet, but the lookup still finds the batch.
             let find = async |segments: &Segments<MemBackend>, time: i64| {

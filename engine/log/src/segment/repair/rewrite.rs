@@ -122,7 +122,8 @@ impl<B: IoBackend> Segments<B> {
             return Err(Error::new(Code::Corrupt, "a compacted segment cannot be rewritten in place"));
         }
         let bytes: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();
-        let (position, is_last) = (range.position + bytes, end.0 >= range.end_offset);
+        let position = range.position + bytes;
+        let is_last = end.0 >= range.end_offset;
         if position > range.end || (is_last && position < range.end) {
             // Earlier pieces may have been wrong too, so the segment is scanned again.
             self.inner_mut().rewrites.insert(base_offset, None);
@@ -158,7 +159,8 @@ impl<B: IoBackend> Segments<B> {
         batches: &[BatchRef],
         last_shared: Option<u64>,
     ) -> Result<()> {
-        let (path, files) = (self.path(base_offset, FileKind::Log), &self.spec.open_files);
+        let path = self.path(base_offset, FileKind::Log);
+        let files = &self.spec.open_files;
         files.forget(self.owner, self.id(base_offset));
         let opened = files.with_descriptor(backend, || backend.open(&path, Access::WRITE)).await;
         let file = opened.map_err(|error| write_failed(&path, "open", &error))?;

@@ -70,7 +70,8 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
     /// Runs the scan, and returns the information needed to rebuild the index.
     pub(in crate::segment) async fn run(mut self) -> IndexRebuild {
         self.rebuild.entries = self.entries().await;
-        let (backend, segments) = (self.backend, self.segments);
+        let backend = self.backend;
+        let segments = self.segments;
         match segments
             .spec
             .open_files
@@ -294,7 +295,9 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         let Some(cut) = splitter else { return };
         let mut wrong: Option<Malformed> = None;
         let mut gaps = Vec::new();
-        let (next_offset, batches, rebuild) = (&mut self.next_offset, &mut self.batches, &mut self.rebuild);
+        let next_offset = &mut self.next_offset;
+        let batches = &mut self.batches;
+        let rebuild = &mut self.rebuild;
         let end_offset = self.view.end_offset();
         let fed = cut.feed(piece, &mut |batch: &BatchView<'_>, position| {
             let base_offset = batch.base_offset().0;

@@ -123,7 +123,8 @@ impl<B: IoBackend> Segments<B> {
         let views: Vec<SegmentView> =
             self.views().into_iter().filter(|view| suspects.contains(&view.base_offset())).collect();
         for view in views {
-            let (base_offset, segment) = (view.base_offset(), view.id());
+            let base_offset = view.base_offset();
+            let segment = view.id();
             let mut findings = Findings::default();
             SegmentScan::new(self, backend, budget, view, &mut findings).run().await;
             if !self.is_listed(segment) {

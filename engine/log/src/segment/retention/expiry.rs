@@ -23,7 +23,8 @@ impl<B: IoBackend> Segments<B> {
 
     /// The end of the oldest sealed segments that can be deleted while at least `retention_bytes` remain.
     pub fn expired_by_size(&self, retention_bytes: u64) -> Option<Offset> {
-        let (mut left, inner) = (self.stored_bytes(), self.inner());
+        let mut left = self.stored_bytes();
+        let inner = self.inner();
         let expired = inner.sealed.iter().take_while(|segment| {
             left -= segment.bytes;
             left >= retention_bytes

@@ -79,7 +79,8 @@ impl<B: IoBackend> Segments<B> {
     /// newer checkpoints may be lost, and those files may then have the only copy of its records.
     fn missing_after_compaction(&self, entries: &[PathBuf]) -> Option<SegmentId> {
         entries.iter().find(|entry| generation_of(entry) > 0)?;
-        let (inner, present) = (self.inner(), entries.iter().collect::<BTreeSet<_>>());
+        let inner = self.inner();
+        let present = entries.iter().collect::<BTreeSet<_>>();
         let active = inner.active.iter().filter(|active| active.flushed_bytes > 0);
         (inner.sealed.iter().map(|segment| segment.id()))
             .chain(active.map(|active| self.id(active.base_offset)))

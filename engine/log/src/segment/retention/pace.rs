@@ -88,7 +88,8 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn shards<const N: usize>() -> [DeletionPacer; N] {
-        let (device, shards) = (Arc::<DeviceLoad>::default(), [(); N].map(|()| DeletionPacer::default()));
+        let device = Arc::<DeviceLoad>::default();
+        let shards = [(); N].map(|()| DeletionPacer::default());
         for shard in &shards {
             shard.share(device.clone());
             shard.update(64 * MIB, 0);

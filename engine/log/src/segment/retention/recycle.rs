@@ -58,7 +58,8 @@ impl<B: IoBackend> OpenFiles<B> {
     /// Deletes, in the background, the recycled files that have expired, or all of them if `bytes_max` is 0.
     /// The first call also deletes those of an earlier run. One task must call this about once per second.
     pub(crate) async fn expire_recycled_files(self: &Rc<Self>, backend: &B, dir: PathBuf, bytes_max: u64) {
-        let (recycled, mut to_delete) = (&self.recycled, Vec::new());
+        let recycled = &self.recycled;
+        let mut to_delete = Vec::new();
         if recycled.dir.borrow().is_none() {
             let Ok(left) = list(backend, self, &dir).await else { return };
             to_delete = left;
@@ -74,7 +75,8 @@ impl<B: IoBackend> OpenFiles<B> {
             recycled.files.borrow_mut().extract_if(.., is_over).map(|recycled_file| recycled_file.path),
         );
         if !to_delete.is_empty() {
-            let (backend, files) = (backend.clone(), self.clone());
+            let backend = backend.clone();
+            let files = self.clone();
             drop(backend.clone().spawn(async move {
                 for path in to_delete {
                     files.discard_recycled_file(&backend, &path, Pace::Limited).await;
@@ -104,8 +106,8 @@ impl<B: IoBackend> Segments<B> {
         let Some(dir) = files.recycled.dir_for(bytes, backend.now()).filter(|_| self.inner().recycles) else {
             return;
         };
-        let (from, path) =
-            (self.path(base_offset, FileKind::Log), dir.join(format!("{:016x}", backend.entropy())));
+        let from = self.path(base_offset, FileKind::Log);
+        let path = dir.join(format!("{:016x}", backend.entropy()));
         let is_complete = matches!(backend.path_kind(&from).await, Ok(PathKind::File(size)) if size == bytes);
         if !is_complete
             || backend.create_dir_all(&dir).await.is_err()
@@ -126,7 +128,8 @@ impl<B: IoBackend> Segments<B> {
     /// Renames a recycled file to a new segment's name, if it is about as large as the previous segment.
     /// The caller holds the write lock.
     pub(in crate::segment) async fn reuse_recycled_file(&self, backend: &B, base_offset: u64) {
-        let (before, files) = (self.inner().sealed.last().map(|last| last.bytes), &self.spec.open_files);
+        let before = self.inner().sealed.last().map(|last| last.bytes);
+        let files = &self.spec.open_files;
         let is_free = self.inner().bypass.kept_bytes(base_offset).is_none();
         let Some(before) = before.filter(|_| is_free && self.inner().recycles) else { return };
         files.recycled.wanted_at.set(Some(backend.now()));

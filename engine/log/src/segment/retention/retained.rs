@@ -53,13 +53,14 @@ impl<B: IoBackend> Segments<B> {
         previous: DeletedPrefix,
     ) -> Option<DeletedPrefix> {
         let view = self.view_at(log_start.0)?;
-        let (segment, end_offset) = (view.id(), log_start.0.min(view.end_offset()));
+        let segment = view.id();
+        let end_offset = log_start.0.min(view.end_offset());
         if (segment, end_offset) == (previous.segment, previous.end_offset) {
             return Some(previous);
         }
         let mut bytes = self.position_near(backend, &view, end_offset).await.ok()?;
-        let (mut reader, mut splitter) =
-            (SegmentReader::new(self, backend, budget, &view, bytes, 1), BatchSplitter::new(bytes));
+        let mut reader = SegmentReader::new(self, backend, budget, &view, bytes, 1);
+        let mut splitter = BatchSplitter::new(bytes);
         let mut count = |batch: &BatchView<'_>, position: u64| {
             if batch.last_offset() >= log_start {
                 return Verdict::Stop;

@@ -47,7 +47,8 @@ impl<B: IoBackend> Segments<B> {
     /// The index that a checkpoint must cover before all deferred deletions can proceed.
     pub(crate) fn deferred_delete_index(&self) -> Option<u64> {
         let inner = self.inner();
-        let (ahead, deferred) = (&inner.bypass, &inner.bypass.deferred_deletes);
+        let ahead = &inner.bypass;
+        let deferred = &inner.bypass.deferred_deletes;
         let waits = !deferred.is_empty() && !inner.retired;
         waits.then(|| {
             ahead.last_into(|segment| deferred.iter().any(|one| one.base_offset == segment)).unwrap_or(0)
@@ -87,7 +88,9 @@ impl Inner {
         if log_start >= self.end_offset && log_start > self.trimmed_below {
             to_delete
                 .extend(self.unsealed_from().filter(|_| self.active.is_some() || self.may_have_next_files));
-            (self.active, self.allocated, self.may_have_next_files) = (None, None, false);
+            self.active = None;
+            self.allocated = None;
+            self.may_have_next_files = false;
             // The end offset stays, since recovery may still replay batches below the log start offset.
             self.trimmed_below = log_start;
             self.cache.clear(self.end_offset);

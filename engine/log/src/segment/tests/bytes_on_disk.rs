@@ -81,7 +81,8 @@ fn the_state_has_these_bytes() {
 fn a_state_with_lost_ranges_has_these_bytes() {
     let segments: Segments<MemBackend> = empty();
     let mut state = segments.state();
-    (state.end_offset, state.covered) = (1008, (13, 3));
+    state.end_offset = 1008;
+    state.covered = (13, 3);
     state.lost.add(900, 907);
     state.lost.add(1000, 1005);
     let bytes = state.encode();
@@ -119,7 +120,9 @@ fn a_state_with_lost_ranges_has_these_bytes() {
 fn the_state_of_a_compacted_partition_has_these_bytes() {
     let segments: Segments<MemBackend> = empty();
     let mut state = segments.state();
-    (state.end_offset, state.covered, state.horizon) = (1008, (13, 3), Some(950));
+    state.end_offset = 1008;
+    state.covered = (13, 3);
+    state.horizon = Some(950);
     state.sealed.push(SealedSegment {
         abort_span: Default::default(),
         base_offset: 900,

@@ -44,7 +44,8 @@ async fn look_on(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) -> (Vec<
 }
 
 fn look(world: &MemWorld, state: &Bytes, all: &[BatchRef]) -> (Vec<Error>, VerifyResults) {
-    let (state, all) = (state.clone(), all.to_vec());
+    let state = state.clone();
+    let all = all.to_vec();
     run(world, 2, move |backend| async move { look_on(&backend, &state, &all).await })
 }
 
@@ -355,7 +356,8 @@ fn a_full_disk_loses_nothing_and_flushing_resumes_when_there_is_space() {
 
 #[test]
 fn a_segment_started_on_a_full_disk_is_not_an_orphan() {
-    let (world, all) = (MemWorld::new(), batches(8, 60, 4000, false));
+    let world = MemWorld::new();
+    let all = batches(8, 60, 4000, false);
     world.set_space_limit(Some(32 * 1024));
     let pushed = all.clone();
     let state = run(&world, 1, move |backend| async move {

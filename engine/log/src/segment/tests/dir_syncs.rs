@@ -18,7 +18,8 @@ fn dir(number: u64) -> String {
 fn flushes_of(rounds: &'static [&'static [u64]], seed: u64) -> usize {
     let world = MemWorld::new();
     let (states, flushes) = run(&world, seed, move |backend| async move {
-        let (backend, open_files) = (Recorder::new(backend), Rc::new(OpenFiles::new(64)));
+        let backend = Recorder::new(backend);
+        let open_files = Rc::new(OpenFiles::new(64));
         let mut states = Vec::new();
         for round in rounds {
             let mut begun = Vec::new();

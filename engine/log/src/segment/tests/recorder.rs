@@ -117,8 +117,10 @@ impl IoBackend for Recorder {
     type Receiver<T: Send + 'static> = MemReceiver<T>;
 
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<RecordedFile>> + 'static {
-        let (open, path) = (self.inner.open(path, access), path.to_owned());
-        let (written, protected) = (self.written.clone(), self.protected.clone());
+        let open = self.inner.open(path, access);
+        let path = path.to_owned();
+        let written = self.written.clone();
+        let protected = self.protected.clone();
         async move { open.await.map(|inner| RecordedFile { inner, path, written, protected }) }
     }
 

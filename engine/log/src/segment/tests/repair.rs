@@ -36,7 +36,8 @@ fn file(base_offset: u64, extension: &str) -> PathBuf {
 
 /// Reads everything from the start like a consumer, and returns the concatenated batches.
 async fn all_bytes(backend: &MemBackend, segments: &Segments<MemBackend>, bytes_max: usize) -> Vec<u8> {
-    let (mut next, end) = (segments.start_offset(), segments.end_offset());
+    let mut next = segments.start_offset();
+    let end = segments.end_offset();
     let mut out = Vec::new();
     while segments.skip_lost(next) < end {
         let runs = segments
@@ -332,7 +333,8 @@ proptest! {
 #[test]
 fn corrupt_records_are_rewritten_in_place() {
     for seed in 0..24 {
-        let (world, mut rng) = (MemWorld::new(), Rng::new(seed));
+        let world = MemWorld::new();
+        let mut rng = Rng::new(seed);
         let all = batches(seed, 300, 3000, seed % 2 == 0);
         let state = stored(&world, &all, 400_000);
         let sound = world.read_file(file(0, "log")).expect("there");

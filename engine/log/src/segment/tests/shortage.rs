@@ -19,7 +19,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// Flushes and syncs the batches in a separate task.
 async fn flush_all(backend: &MemBackend, segments: &Rc<Segments<MemBackend>>) {
-    let (backend, segments) = (backend.clone(), segments.clone());
+    let backend = backend.clone();
+    let segments = segments.clone();
     let spread = backend.clone().spawn(async move {
         segments.flush(&backend, true, roll(100_000)).await?;
         segments.sync(&backend).await
@@ -39,7 +40,8 @@ fn a_permission_error_is_not_corruption() {
 #[test]
 fn writing_waits_for_a_descriptor_and_everything_is_durable_then() {
     let world = MemWorld::new();
-    let (all, again) = (batches(1, 200, 3000, false), batches(1, 200, 3000, false));
+    let all = batches(1, 200, 3000, false);
+    let again = batches(1, 200, 3000, false);
     let state = run(&world, 1, |backend| async move {
         let segments = Rc::new(empty());
         all.into_iter().for_each(|batch| segments.push(batch));
@@ -106,7 +108,8 @@ fn a_reader_without_a_descriptor_gets_a_retriable_error() {
         drop(written);
         let before = backend.world().written();
         backend.world().set_descriptors_max(0);
-        let (budget, end) = (budget(), segments.end_offset());
+        let budget = budget();
+        let end = segments.end_offset();
         let read = segments.read(&backend, &budget, Offset(0), end, 100_000).await.map(drop);
         let found =
             segments.offset_for_time(&backend, &budget, Offset(0), UnixMillis(1_000_500)).await.map(drop);

@@ -241,7 +241,8 @@ fn orphans_that_outlast_a_backfill_are_deleted_after_it() {
 fn a_trim_deletes_the_leftover_file_of_records_that_are_not_flushed_again_yet() {
     let world = MemWorld::new();
     run(&world, 1, move |backend| async move {
-        let (crashed, recovered) = (empty(), empty());
+        let crashed = empty();
+        let recovered = empty();
         [&crashed, &recovered].into_iter().for_each(|segments| segments.push(batch(1, 0, 1, 9_000, 0)));
         crashed.flush(&backend, true, roll(100_000)).await.expect("space");
         recovered.remove_orphans(&backend).await.expect("deletes");
@@ -254,7 +255,8 @@ fn a_trim_deletes_the_leftover_file_of_records_that_are_not_flushed_again_yet() 
 fn a_deleted_topic_goes_through_the_trash_and_the_trash_is_emptied_at_boot() {
     for stop_at in 1..40 {
         let world = MemWorld::new();
-        let (topic, trash) = (Path::new("/data/t/topic"), Path::new("/data/trash"));
+        let topic = Path::new("/data/t/topic");
+        let trash = Path::new("/data/trash");
         run(&world, 1, move |backend| async move {
             for number in 0..2 {
                 let segments = Segments::empty(super::support::spec_at(&format!("/data/t/topic/{number}")));
@@ -360,7 +362,8 @@ fn a_retired_partition_writes_nothing_any_more() {
         let segments = Rc::new(empty());
         batches(3, 100, 3000, false).into_iter().for_each(|batch| segments.push(batch));
         let spreading = {
-            let (backend, segments) = (backend.clone(), segments.clone());
+            let backend = backend.clone();
+            let segments = segments.clone();
             backend.clone().spawn(async move { segments.flush(&backend, true, roll(1 << 20)).await })
         };
         backend.sleep(std::time::Duration::from_micros(50)).await;
@@ -389,8 +392,10 @@ fn readers_flusher_and_trimmer_run_concurrently() {
             let log_start = Rc::new(Cell::new(0));
             let mut tasks = Vec::new();
             for reader in 0..4 {
-                let (backend, segments, all, log_start) =
-                    (backend.clone(), segments.clone(), all.clone(), log_start.clone());
+                let backend = backend.clone();
+                let segments = segments.clone();
+                let all = all.clone();
+                let log_start = log_start.clone();
                 tasks.push(Box::pin(backend.clone().spawn(async move {
                     let mut rng = Rng::new(seed ^ reader);
                     for _ in 0..150 {
@@ -435,7 +440,8 @@ fn a_state_taken_right_after_a_forced_flush_has_less_than_a_block_inline() {
         let all = batches(5, 400, 2000, false);
         all[..200].iter().for_each(|batch| segments.push(batch.clone()));
         let pusher = {
-            let (backend, segments) = (backend.clone(), segments.clone());
+            let backend = backend.clone();
+            let segments = segments.clone();
             backend.clone().spawn(async move {
                 for batch in &all[200..] {
                     segments.push(batch.clone());
@@ -468,7 +474,9 @@ fn readers_never_have_more_in_flight_than_the_budget() {
             let before = backend.now();
             let mut tasks = Vec::new();
             for reader in 0..8 {
-                let (backend, segments, budget) = (backend.clone(), segments.clone(), budget.clone());
+                let backend = backend.clone();
+                let segments = segments.clone();
+                let budget = budget.clone();
                 tasks.push(Box::pin(backend.clone().spawn(async move {
                     let from = Offset(reader * 20);
                     segments.read(&backend, &budget, from, Offset(200), 400_000).await.expect("intact")
@@ -488,7 +496,8 @@ fn a_sequential_consumer_reads_each_byte_once_and_into_one_buffer() {
     for (value_bytes, count) in [(15_000, 600), (600_000, 20), (1_000_000, 12), (2_500_000, 4)] {
         let world = MemWorld::new();
         let stored = run(&world, 1, move |backend| async move {
-            let (segments, budget) = (empty(), ReadBudget::new(4 << 20, 2 << 20));
+            let segments = empty();
+            let budget = ReadBudget::new(4 << 20, 2 << 20);
             let all: Vec<_> = (0..count).map(|i| batch(i + 1, i, 1, value_bytes, 0)).collect();
             all.iter().for_each(|batch| segments.push(batch.clone()));
             segments.flush(&backend, true, roll(64 << 20)).await.expect("space");

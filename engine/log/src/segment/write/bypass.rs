@@ -95,7 +95,8 @@ impl<B: IoBackend> Segments<B> {
         let mut buf = backend.buf_unzeroed(bypass_write.bytes() + BLOCK_BYTES);
         buf.truncate(bypass_write.bytes());
         bypass_write.stream.fill(buf.bytes_mut());
-        let (file, position) = (&bypass_write.file, bypass_write.blocks.start);
+        let file = &bypass_write.file;
+        let position = bypass_write.blocks.start;
         let path = || self.path(bypass_write.locations[0].1.segment, FileKind::Log);
         let (written, buf) = match bypass_write.slice_bytes {
             None => file.write_at(buf, position, Durability::Durable).await,
@@ -195,9 +196,10 @@ impl<B: IoBackend> Segments<B> {
         reference: &Reference,
         from: Offset,
     ) -> Result<std::result::Result<Bytes, SegmentCorruption>> {
-        let (path, blocks) =
-            (self.path(reference.location.segment, FileKind::Log), reference.location.referenced());
-        let (files, bytes) = (&self.spec.open_files, reference.location.referenced_bytes() as usize);
+        let path = self.path(reference.location.segment, FileKind::Log);
+        let blocks = reference.location.referenced();
+        let files = &self.spec.open_files;
+        let bytes = reference.location.referenced_bytes() as usize;
         let read = match files.with_descriptor(backend, || backend.open(&path, Access::READ)).await {
             Ok(file) => {
                 files.with_descriptor(backend, || read_retry::read_at(&file, blocks.start, bytes)).await
@@ -233,7 +235,9 @@ impl Inner {
         from_index: u64,
         bytes_min: usize,
     ) -> Option<Vec<ReferencedBatch>> {
-        let (roll, mut grown, mut next_offset) = (self.roll?, active.clone(), active.end_offset());
+        let roll = self.roll?;
+        let mut grown = active.clone();
+        let mut next_offset = active.end_offset();
         let mut referenced = Vec::new();
         for batch in self.cache.pending().chain(&self.bypass.uncommitted) {
             // An offset gap means that there are uncommitted batches from before tracking started.
@@ -251,7 +255,8 @@ impl Inner {
                     written,
                 });
             }
-            (grown.bytes, next_offset) = (location.end(), batch.last_offset + 1);
+            grown.bytes = location.end();
+            next_offset = batch.last_offset + 1;
         }
         Some(referenced)
     }

@@ -76,7 +76,8 @@ impl BypassState {
         self.uncommitted.retain(|batch| batch.index < index);
         let mut is_hit = false;
         for one in self.referenced.values_mut().filter(|one| one.index >= index) {
-            (one.index, one.term) = (index, None);
+            one.index = index;
+            one.term = None;
             is_hit |= Some(one.location.segment) == segment;
         }
         is_hit

@@ -118,7 +118,9 @@ impl<B: IoBackend> Segments<B> {
         let mut stream: BatchStream = [next.tail.clone()].into_iter().collect();
         // Somewhat more than the limit, so that the flush of that many bytes is one write.
         let bytes_max = self.spec.open_files.scheduler.limit(backend.now()).min(STEP_BYTES) + CHUNK_BYTES;
-        let (mut batches, mut bytes, mut written) = (0, 0, Vec::new());
+        let mut batches = 0;
+        let mut bytes = 0;
+        let mut written = Vec::new();
         for batch in inner.cache.pending().skip(skip) {
             let fits = bytes == 0 || bytes + batch.bytes.len() <= bytes_max;
             if !fits || !inner.takes(&next, batch, roll) {
@@ -126,14 +128,17 @@ impl<B: IoBackend> Segments<B> {
             }
             written.extend(inner.bypass.written(batch, next.next_location(batch)));
             next.place(batch);
-            (batches, bytes) = (batches + 1, bytes + batch.bytes.len());
+            batches = batches + 1;
+            bytes = bytes + batch.bytes.len();
             stream.push(batch.bytes.clone());
         }
         if bytes == 0 {
             return None;
         }
-        let (position, end) = (next.flushed_bytes, next.flushed_bytes + next.whole_blocks() as u64);
-        let (mut blocks, mut at) = (Vec::new(), position);
+        let position = next.flushed_bytes;
+        let end = next.flushed_bytes + next.whole_blocks() as u64;
+        let mut blocks = Vec::new();
+        let mut at = position;
         for skipped in written.into_iter().chain(std::iter::once(end..end)) {
             if at < skipped.start {
                 let mut buf = backend.buf_unzeroed((skipped.start - at) as usize);
@@ -409,7 +414,8 @@ impl<B: IoBackend> Segments<B> {
         if self.inner().dir_made {
             return Ok(());
         }
-        let (dir, files) = (&self.spec.dir, &self.spec.open_files);
+        let dir = &self.spec.dir;
+        let files = &self.spec.open_files;
         let mut to_sync: Vec<&Path> = dir.ancestors().skip(1).take(3).collect();
         for missing in dir.ancestors().take_while(|ancestor| !ancestor.as_os_str().is_empty()) {
             match files.with_descriptor(backend, || backend.path_kind(missing)).await {

@@ -15,7 +15,8 @@ fn member() -> Member {
 
 #[test]
 fn membership_has_exactly_these_bytes_and_requires_the_cluster_feature() {
-    let (mut alone, mut joined) = ([0; BLOCK_BYTES], [0xff; BLOCK_BYTES]);
+    let mut alone = [0; BLOCK_BYTES];
+    let mut joined = [0xff; BLOCK_BYTES];
     Superblock { features: Feature::Cluster.bit(), ..sample() }.encode(&mut alone);
     let block = Superblock { features: Feature::Cluster.bit(), member: Some(member()), ..sample() };
     block.encode(&mut joined);
@@ -131,8 +132,8 @@ fn joining_is_atomic_and_can_be_repeated_after_a_crash() {
             None => assert!(!finished && block.features == 0 && block.cluster_id.is_nil(), "seed {seed}"),
             Some(found) => assert_eq!((found, block.cluster_id), (member(), CLUSTER), "seed {seed}"),
         }
-        (out, within) =
-            (out + usize::from(block.features == 0), within + usize::from(!finished && block.features != 0));
+        out = out + usize::from(block.features == 0);
+        within = within + usize::from(!finished && block.features != 0);
         joined(&world, CLUSTER, member()).expect("again");
         assert_eq!(features(&world), [Feature::Cluster.bit(); 2], "seed {seed}");
     }

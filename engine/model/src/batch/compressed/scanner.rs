@@ -76,7 +76,8 @@ impl RecordScanner {
             self.partial[self.partial_bytes] = byte;
             self.partial_bytes += 1;
             if byte < 0x80 || self.field == Field::Attributes || self.partial_bytes == VARINT_BYTES_MAX {
-                let (field, bytes) = (self.partial, std::mem::take(&mut self.partial_bytes));
+                let field = self.partial;
+                let bytes = std::mem::take(&mut self.partial_bytes);
                 self.read_field(&field[..bytes])?;
             }
         }

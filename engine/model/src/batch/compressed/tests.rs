@@ -211,7 +211,8 @@ fn a_large_raw_snappy_block_is_decoded_with_little_history() {
     let block = raw_snappy(&plain);
     let decode = |block: &[u8]| -> Result<(Vec<u8>, usize)> {
         let mut decoder = stream::decoder(Compression::Snappy, block)?;
-        let (mut all, mut step_max) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut step_max = 0;
         while decoder.advance()? {
             all.extend_from_slice(decoder.output());
             step_max = step_max.max(decoder.output().len());

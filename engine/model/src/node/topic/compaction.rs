@@ -157,7 +157,8 @@ mod tests {
             ("compact,compact,", "compact", 1, true, false),
             ("delete,compact,delete", "delete,compact", 3, true, true),
         ] {
-            let (set, mut bytes) = (settings(&[(CLEANUP_POLICY, text)]), BytesMut::new());
+            let set = settings(&[(CLEANUP_POLICY, text)]);
+            let mut bytes = BytesMut::new();
             set.encode(&mut bytes);
             assert_eq!(bytes[..], [1, 1, 7, stored, 0, 0, 0, 0, 0, 0, 0], "{text}");
             let (set, _) = TopicSettings::decode(&bytes).unwrap();
@@ -178,8 +179,8 @@ mod tests {
 
     #[test]
     fn policies_are_appended_and_subtracted_as_in_kafka() {
-        let (append, subtract) =
-            (|text: &str| Change::Append(text.into()), |text: &str| Change::Subtract(text.into()));
+        let append = |text: &str| Change::Append(text.into());
+        let subtract = |text: &str| Change::Subtract(text.into());
         for (before, change, after) in [
             ("", append("compact"), Some("delete,compact")),
             ("", subtract("compact"), Some("delete")),

@@ -29,7 +29,8 @@ fn names_follow_kafkas_rule() {
 
 #[test]
 fn nothing_set_means_the_defaults() {
-    let (settings, limits) = (TopicSettings::default(), Limits::production());
+    let settings = TopicSettings::default();
+    let limits = Limits::production();
     assert_eq!(settings.retention_ms(), Some(604_800_000));
     assert_eq!(settings.retention_bytes(), None);
     assert_eq!(settings.segment_bytes(&limits), limits.segment_bytes);

@@ -12,7 +12,8 @@ const RECORD_COUNT: usize = 60;
 
 /// Recomputes the length and the checksum.
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
-    let (length, crc) = (bytes.len() as u32 - 12, crc32c::crc32c(&bytes[21..]));
+    let length = bytes.len() as u32 - 12;
+    let crc = crc32c::crc32c(&bytes[21..]);
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
     set_crc(&mut bytes, crc);
     bytes
@@ -67,7 +68,8 @@ fn a_rewritten_batch_keeps_its_append_time() {
 
 #[test]
 fn empty_keys_and_values_are_not_null() {
-    let (empty, value) = (Some(vec![]), put(0).1);
+    let empty = Some(vec![]);
+    let value = put(0).1;
     let pairs = [(empty.clone(), value.clone()), (None, value), (empty.clone(), empty), delete(1), put(2)];
     let mut log = vec![stored(NONE, 0, pairs)];
     pass(&mut log, 0, 5, 0, 1024);
@@ -103,7 +105,8 @@ fn batches_of_many_blocks_are_rewritten_in_every_codec_and_framing() {
     let raw_snappy = |records: &[u8]| snap::raw::Encoder::new().compress_vec(records).unwrap();
     let all = Compression::ALL.map(|codec| stored(codec, 0, pairs()));
     for bytes in all.into_iter().chain([compressed_with(&plain, Compression::Snappy, raw_snappy)]) {
-        let (codec, mut log) = (view(&bytes).compression(), vec![bytes]);
+        let codec = view(&bytes).compression();
+        let mut log = vec![bytes];
         pass(&mut log, 0, 1_000, 0, KEY_MAP_BYTES);
         assert!(entries(&log) == expected, "{codec:?}");
         assert_eq!(map_of(0, &log).keys(), expected.len(), "the streaming decoder reads {codec:?} too");
@@ -126,7 +129,8 @@ fn a_bad_batch_supersedes_nothing_and_stays_whole() {
         Compression::ALL
             .map(|codec| (changed(&stored(codec, 1, (1..4).map(put)), truncate), Code::InvalidBatch)),
     );
-    let (old, later) = (stored(NONE, 0, [put(1)]), stored(NONE, 50_000, [put(2), put(4), put(4)]));
+    let old = stored(NONE, 0, [put(1)]);
+    let later = stored(NONE, 50_000, [put(2), put(4), put(4)]);
     let mut filter = BatchFilter::new();
     for (index, (bad, code)) in cases.into_iter().enumerate() {
         let mut map = empty_map(1..u64::MAX, KEY_MAP_BYTES);
@@ -176,7 +180,8 @@ fn a_batch_that_would_outgrow_the_ordinary_limit_stays_whole() {
         encoder.finish().unwrap()
     });
     assert!(bytes.len() < 3 << 20);
-    let (map, mut filter) = (map_of(0, std::slice::from_ref(&bytes)), BatchFilter::new());
+    let map = map_of(0, std::slice::from_ref(&bytes));
+    let mut filter = BatchFilter::new();
     assert_eq!(
         filter_with(&mut filter, &bytes, &map, 0).map_err(|error| error.code),
         Err(Code::BatchTooLarge)

@@ -54,7 +54,8 @@ fn the_superseded_records_of_any_range_are_counted() {
 fn memory_follows_the_keys_up_to_the_limit() {
     let few = map_of(0, &[stored(NONE, 0, (0..100).map(put))]);
     assert!(few.bytes() < 32 << 10, "{}", few.bytes());
-    let (mut map, mut next) = (empty_map(0..u64::MAX, 1 << 20), 0);
+    let mut map = empty_map(0..u64::MAX, 1 << 20);
+    let mut next = 0;
     while add(&mut map, &stored(NONE, next, (next..next + 1_000).map(put))) == Ok(Mapped::Added) {
         next += 1_000;
         assert!(map.bytes() <= 1 << 20, "{} bytes for {next} keys", map.bytes());

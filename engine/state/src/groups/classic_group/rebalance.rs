@@ -155,7 +155,9 @@ impl ClassicGroup {
         self.sync_until = Some(context.now.plus(self.rebalance_timeout()));
         let mut calls = Vec::new();
         for member in self.members.values_mut() {
-            (member.is_new, member.owes_sync, member.durable.assignment) = (false, true, Bytes::new());
+            member.is_new = false;
+            member.owes_sync = true;
+            member.durable.assignment = Bytes::new();
             member.renew(context.now);
             calls.extend(member.joining.take().map(|call| (call, member.durable.id.clone())));
         }
@@ -168,7 +170,8 @@ impl ClassicGroup {
     fn become_empty(&mut self, context: &mut Context<'_>) {
         self.generation = next(self.generation);
         self.phase = Phase::Empty;
-        (self.protocol, self.leader) = (Box::default(), Box::default());
+        self.protocol = Box::default();
+        self.leader = Box::default();
         // A group that never stored an assignment leaves no durable state.
         if self.is_stored {
             self.store(context, StoreReason::Emptied);
@@ -183,7 +186,8 @@ impl ClassicGroup {
             member.durable.assignment = Bytes::copy_from_slice(&assignment);
         }
         self.phase = Phase::Completing { assigned: true };
-        let (bytes, max) = (self.bytes(), context.settings.group_bytes_max);
+        let bytes = self.bytes();
+        let max = context.settings.group_bytes_max;
         if bytes > max {
             let message = format!(
                 "the group's metadata and assignments take {bytes} bytes, which exceeds the limit of {max}"

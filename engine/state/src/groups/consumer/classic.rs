@@ -65,10 +65,13 @@ impl ConsumerGroup {
             self.add(context, &id, request.instance.as_deref(), request.session_timeout_ms);
         }
         let member = self.members.get_mut(&id).expect("the member exists or was just added");
-        (member.session_ms, member.rebalance_ms) = (request.session_timeout_ms, request.rebalance_timeout_ms);
-        (member.client_id, member.client_host) = (request.client_id.into(), request.client_host.into());
-        (member.has_left_temporarily, member.assignor, member.classic) =
-            (false, None, Some(owned(request.protocols)));
+        member.session_ms = request.session_timeout_ms;
+        member.rebalance_ms = request.rebalance_timeout_ms;
+        member.client_id = request.client_id.into();
+        member.client_host = request.client_host.into();
+        member.has_left_temporarily = false;
+        member.assignor = None;
+        member.classic = Some(owned(request.protocols));
         if self.subscribe(context.topics, &id, TopicSubscription::new(subscription.topics, None, None))
             || is_new
         {
@@ -101,7 +104,8 @@ impl ConsumerGroup {
         call: CallId,
         request: &SyncGroup,
     ) -> Result<()> {
-        let (epoch, now) = (self.epoch, context.now);
+        let epoch = self.epoch;
+        let now = context.now;
         let member = self.classic_member(&request.member, request.instance.as_deref(), request.generation)?;
         if member.is_unconfirmed || (member.epoch != epoch && member.revoking.is_empty()) {
             return Err(member.require_rejoin(now));

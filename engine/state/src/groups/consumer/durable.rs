@@ -95,8 +95,8 @@ impl ConsumerGroup {
         let mut group = ConsumerGroup::new(generation.number, true);
         group.assignor = Assignor::of_name(&generation.protocol).unwrap_or_default();
         for stored in &generation.members {
-            let (subscription, assignment) =
-                (embedded_subscription(&stored.protocols)?, EmbeddedAssignment::read(&stored.assignment)?);
+            let subscription = embedded_subscription(&stored.protocols)?;
+            let assignment = EmbeddedAssignment::read(&stored.assignment)?;
             // The coordinator cannot interpret the user data of a custom client-side assignor.
             if !(assignment.user_data.is_empty() || is_consumer_protocol(generation)) {
                 return None;

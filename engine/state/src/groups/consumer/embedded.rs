@@ -132,7 +132,8 @@ impl<'a> Reader<'a> {
         let count = self.i32()?;
         let mut named = NamedPartitions::new();
         for _ in 0..count {
-            let (topic, numbers) = (self.text()?, self.i32()?);
+            let topic = self.text()?;
+            let numbers = self.i32()?;
             let numbers = (0..numbers).map(|_| self.take().map(u32::from_be_bytes).map(PartitionNumber));
             named.push((topic, numbers.collect::<Option<_>>()?));
         }

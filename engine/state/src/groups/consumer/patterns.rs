@@ -38,7 +38,8 @@ pub(in crate::groups) struct MatchBudget {
 impl MatchBudget {
     /// Starts a new slice.
     pub(in crate::groups) fn refill(&mut self) {
-        (self.spent, self.validated) = (0, None);
+        self.spent = 0;
+        self.validated = None;
     }
 
     /// Compiles a new pattern, and keeps the result for a scan that begins in this slice.

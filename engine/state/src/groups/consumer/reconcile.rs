@@ -66,7 +66,8 @@ impl ConsumerGroup {
         self.release(revoked.keys());
         member.rebalance_deadline = None;
         if member.epoch != self.assignment_epoch {
-            (member.previous_epoch, member.epoch) = (member.epoch, self.assignment_epoch);
+            member.previous_epoch = member.epoch;
+            member.epoch = self.assignment_epoch;
         }
         let is_free = |place: &&TopicPartition| !self.holders.contains_key(*place);
         let free: Vec<TopicPartition> = member.target.iter().filter(is_free).copied().collect();

@@ -96,12 +96,14 @@ impl ConsumerGroup {
 
     /// Resolves all subscriptions to topics again. Returns whether that needs a new target.
     fn refresh(&mut self, topics: &MetadataView) -> bool {
-        let (mut partitions, mut is_changed) = (PartitionCounts::new(), false);
+        let mut partitions = PartitionCounts::new();
+        let mut is_changed = false;
         for (subscription, known) in &mut self.subscriptions {
             let found = subscription.resolve(topics, &self.patterns);
             partitions.extend(partition_counts(&found, topics));
             if found != **known {
-                (*known, is_changed) = (Rc::new(found), true);
+                *known = Rc::new(found);
+                is_changed = true;
             }
         }
         is_changed |= partitions.iter().any(|(topic, count)| self.partitions.get(topic) != Some(count));
@@ -138,13 +140,15 @@ impl ConsumerGroup {
         let assignor = Assignor::chosen(self.members.values().filter_map(|member| member.assignor));
         let assignments = assignor.assign(&members, &self.partitions);
         let assignments = self.members.keys().cloned().zip(assignments).collect();
-        let (left, was_stored) = (std::mem::take(&mut self.orphaned), self.is_stored);
+        let left = std::mem::take(&mut self.orphaned);
+        let was_stored = self.is_stored;
         let next = PendingTarget { epoch: self.epoch, assignor, assignments, orphaned: left, was_stored };
         let generation = self.to_generation(&next, context);
         // The pause grows with the group, so that a large group batches many joins into one target.
         self.assign_not_before =
             context.now.plus(GROUP_ASSIGNMENT_DELAY_PER_MEMBER * self.members.len() as u32);
-        (self.pending_target, self.is_stored) = (Some(next), true);
+        self.pending_target = Some(next);
+        self.is_stored = true;
         let reason = StoreReason::TargetComputed { epoch: self.epoch };
         context.out.push(Effect::Store { group: context.name.clone(), generation, reason });
     }
@@ -164,7 +168,8 @@ impl ConsumerGroup {
     }
 
     fn install_target(&mut self, context: &mut Context<'_>, mut next: PendingTarget) {
-        (self.assignment_epoch, self.assignor) = (next.epoch, next.assignor);
+        self.assignment_epoch = next.epoch;
+        self.assignor = next.assignor;
         self.release(next.orphaned.iter());
         for (id, member) in &mut self.members {
             // Members that joined in the meantime are part of the next target.
@@ -180,7 +185,8 @@ impl ConsumerGroup {
     /// continue with their current assignment.
     fn fail(&mut self, context: &mut Context<'_>, error: &Error) {
         self.assign_not_before = context.now.plus(STORE_RETRY);
-        let (mut refused, mut continuing) = (Vec::new(), Vec::new());
+        let mut refused = Vec::new();
+        let mut continuing = Vec::new();
         for (id, member) in &mut self.members {
             if let Some(waiting) = &mut member.waiting
                 && error.code == Code::LimitReached

@@ -73,11 +73,13 @@ impl Group {
     fn stripes_of(&self, id: &str, topics: &MetadataView) -> Vec<Stripe> {
         // For each of the member's topics: the number of subscribers, and how many of them sort before the
         // member.
-        let (own, mut subscribers) = (&self.members[id].topics, BTreeMap::<&str, (usize, usize)>::new());
+        let own = &self.members[id].topics;
+        let mut subscribers = BTreeMap::<&str, (usize, usize)>::new();
         for (known, member) in &self.members {
             for name in member.topics.intersection(own) {
                 let (all, before) = subscribers.entry(name).or_default();
-                (*all, *before) = (*all + 1, *before + usize::from(**known < *id));
+                *all = *all + 1;
+                *before = *before + usize::from(**known < *id);
             }
         }
         let stripe = |(name, (all, before)): (&str, (usize, usize))| {
@@ -97,7 +99,9 @@ impl Group {
     fn take_event(&mut self, name: &str) -> Option<GroupEvent> {
         let changes = std::mem::take(&mut self.unreported);
         (changes != MembershipChanges::default()).then(|| {
-            let (group, epoch, members) = (name.into(), self.epoch, self.members.len());
+            let group = name.into();
+            let epoch = self.epoch;
+            let members = self.members.len();
             GroupEvent::ShareMembershipChanged(ShareMembership { group, epoch, members, changes })
         })
     }
@@ -180,7 +184,8 @@ impl ShareMembers {
         topics: &MetadataView,
         bounds: &Settings,
     ) -> Result<HeartbeatResponse> {
-        let (joins, id) = (request.is_join()?, request.member.as_str());
+        let joins = request.is_join()?;
+        let id = request.member.as_str();
         if request.epoch == LEAVE_EPOCH {
             self.remove(&request.group, id, |changes| changes.left += 1);
             return Ok(HeartbeatResponse {
@@ -207,7 +212,8 @@ impl ShareMembers {
         {
             (member.stripes, member.epoch) = (stripes, member.epoch.saturating_add(1).max(group.epoch));
         }
-        (member.as_of, member.session_deadline) = (as_of, now.plus(millis(stored.session_ms())));
+        member.as_of = as_of;
+        member.session_deadline = now.plus(millis(stored.session_ms()));
         // An older epoch means that a response was lost.
         let sends_assignment = request.epoch != member.epoch || request.topics.is_some();
         let heartbeat_interval_ms =
@@ -239,11 +245,12 @@ impl ShareMembers {
             );
             return Err(Error::new(Code::GroupFull, message));
         }
-        (self.count, self.bytes) = (self.count + i32::from(before.is_none()), all_bytes);
+        self.count = self.count + i32::from(before.is_none());
+        self.bytes = all_bytes;
         let group = self.groups.entry(request.group.as_str().into()).or_default();
         let member = group.members.entry(request.member.as_str().into()).or_default();
-        (member.client_id, member.client_host) =
-            (request.client_id.as_str().into(), request.client_host.as_str().into());
+        member.client_id = request.client_id.as_str().into();
+        member.client_host = request.client_host.as_str().into();
         member.bytes = bytes;
         let topics = names.iter().map(|name| name.as_str().into()).collect();
         if member.topics != topics {

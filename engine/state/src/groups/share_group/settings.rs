@@ -214,7 +214,8 @@ fn duration_ms(text: &str) -> Option<u64> {
         for (unit, ms) in units {
             let Some((number, behind)) = rest.split_once(*unit) else { continue };
             let number = number.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= 0.0)?;
-            (sum, rest) = (Some(sum.unwrap_or(0.0) + number * *ms as f64), behind);
+            sum = Some(sum.unwrap_or(0.0) + number * *ms as f64);
+            rest = behind;
         }
         if !rest.is_empty() {
             return None;

@@ -49,7 +49,8 @@ fn up_to_a_hundred_members_share_all_partitions_and_more_are_striped() {
     for (count, partitions, each) in
         [(100, 8, 100..=100), (101, 8, 50..=51), (350, 8, 87..=88), (350, 1, 350..=350)]
     {
-        let (mut members, topics) = (ShareMembers::default(), jobs(partitions));
+        let mut members = ShareMembers::default();
+        let topics = jobs(partitions);
         (0..2 * count).for_each(|turn| {
             drop(heartbeat(&mut members, &topics, turn % count, (turn / count) as i32).unwrap())
         });
@@ -65,7 +66,8 @@ fn up_to_a_hundred_members_share_all_partitions_and_more_are_striped() {
 
 #[test]
 fn an_assignment_is_resent_until_confirmed_and_a_silent_member_expires() {
-    let (members, topics) = (&mut ShareMembers::default(), &jobs(2));
+    let members = &mut ShareMembers::default();
+    let topics = &jobs(2);
     let first = heartbeat(members, &MetadataView::default(), 1, 0).unwrap();
     assert_eq!(first.assigned, Some(Vec::new()));
     let lost = heartbeat(members, topics, 1, first.epoch).unwrap();
@@ -79,7 +81,8 @@ fn an_assignment_is_resent_until_confirmed_and_a_silent_member_expires() {
 
 #[test]
 fn membership_changes_are_reported_once_per_sweep_and_when_the_group_is_empty() {
-    let (members, topics) = (&mut ShareMembers::default(), &jobs(2));
+    let members = &mut ShareMembers::default();
+    let topics = &jobs(2);
     let event = |epoch, members, changes| {
         let group = "crew".into();
         [GroupEvent::ShareMembershipChanged(ShareMembership { group, epoch, members, changes })]

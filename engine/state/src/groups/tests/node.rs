@@ -156,7 +156,8 @@ impl Node {
     }
 
     pub(super) fn heartbeat(&mut self, member: &str, generation: i32) -> Result<()> {
-        let (group, member) = ("g".into(), member.into());
+        let group = "g".into();
+        let member = member.into();
         self.coordinator.heartbeat(self.now, &Heartbeat { group, generation, member, instance: None })
     }
 

@@ -179,7 +179,9 @@ impl Simulation {
             }
             _ => {}
         }
-        let (group, member, instance) = ("g".into(), client.id, client.instance);
+        let group = "g".into();
+        let member = client.id;
+        let instance = client.instance;
         match self.node.coordinator.heartbeat(now, &Heartbeat { group, generation, member, instance }) {
             Ok(()) => State::Reading(generation),
             Err(error) => self.refused(number, error.code),

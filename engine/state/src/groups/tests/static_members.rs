@@ -36,7 +36,8 @@ fn the_old_id_of_a_static_member_is_fenced() {
     let mut node = Node::new();
     let (_, old) = group(&mut node);
     node.join(static_consumer("", "worker"));
-    let (group, instance) = ("g".to_string(), Some("worker".to_string()));
+    let group = "g".to_string();
+    let instance = Some("worker".to_string());
     let heartbeat = Heartbeat { group, generation: 1, member: old.clone(), instance };
     let response = node.coordinator.heartbeat(node.now, &heartbeat);
     assert_eq!(response.expect_err("fenced").code, Code::FencedInstance);

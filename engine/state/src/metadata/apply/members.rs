@@ -55,7 +55,8 @@ impl Metadata {
                 "a joining node must give a host and port at which the other nodes can reach it",
             ));
         }
-        let (nodes, joined_at) = (&self.tables.nodes, Some(peers.clone()));
+        let nodes = &self.tables.nodes;
+        let joined_at = Some(peers.clone());
         let is_there = |node: &&Node| node.peer_address() == Some(peers);
         if let Some(known) = nodes.iter().find(|node| node.directory == member.directory) {
             return Ok(if is_there(&known) {

@@ -15,7 +15,8 @@ impl Metadata {
             MirrorChange::Create(new) => add(&mut mirrors, new)?,
             MirrorChange::Alter(id, source, options) => {
                 let mirror = find(&mut mirrors, *id)?;
-                (mirror.source, mirror.options) = (source.clone(), options.clone());
+                mirror.source = source.clone();
+                mirror.options = options.clone();
             }
             MirrorChange::Entries(id, added, removed) => {
                 let entries = Arc::make_mut(&mut find(&mut mirrors, *id)?.created_entries);

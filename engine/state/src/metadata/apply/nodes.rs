@@ -48,7 +48,8 @@ impl Metadata {
     pub(super) fn announce(&mut self, announcement: &Announcement) -> Result<Outcome> {
         let node = self.node(announcement.node)?;
         if node.directory != announcement.directory {
-            let (id, known) = (announcement.node, node.directory);
+            let id = announcement.node;
+            let known = node.directory;
             return Err(invalid(format!(
                 "node {id} is registered with data directory {known}, but this is {}; another disk \
                  cannot take over a node number automatically",

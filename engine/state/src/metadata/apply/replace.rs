@@ -41,7 +41,8 @@ impl Metadata {
     }
 
     pub(super) fn change_drive(&mut self, change: &DriveChange) -> Result<Outcome> {
-        let (view, DriveChange { node, directory, shards, state, accepts_loss }) = (self.view(), change);
+        let view = self.view();
+        let DriveChange { node, directory, shards, state, accepts_loss } = change;
         let count =
             view.node(*node).filter(|known| known.directory == *directory).map_or(0, |known| known.shards);
         let places = Vec::from_iter(shards.iter().map(|shard| (*node, *shard)));
@@ -82,7 +83,8 @@ impl Metadata {
         let view = self.view();
         let Some((topic, partition)) = view.partition(raft_group) else { return Ok(Outcome::Unchanged) };
         let name = &topic.name;
-        let (mut topic, number) = (Topic::clone(topic), partition.number.0 as usize);
+        let mut topic = Topic::clone(topic);
+        let number = partition.number.0 as usize;
         let Some(replica) = topic.partitions[number].replicas.iter_mut().find(|one| one.id == id) else {
             return Ok(Outcome::Unchanged);
         };

@@ -23,7 +23,8 @@ impl Metadata {
                     tiering.claim.state = ClaimState::Starting;
                     tiering.claim.changes = tiering.claim.changes.wrapping_add(1);
                 }
-                (tiering.url, tiering.marker) = (url.clone(), *marker);
+                tiering.url = url.clone();
+                tiering.marker = *marker;
             }
             TieringChange::Claim(claim) => {
                 if self.tables.tiering.is_none() || claim.changes != tiering.claim.changes {

@@ -81,8 +81,9 @@ impl Restorer {
             return Err("its removed nodes are unsorted or still present");
         }
         let tables = &mut self.tables;
-        (tables.removed, tables.voters_ticket, tables.balance_ticket) =
-            (Arc::new(removed), voters_ticket, balance_ticket);
+        tables.removed = Arc::new(removed);
+        tables.voters_ticket = voters_ticket;
+        tables.balance_ticket = balance_ticket;
         Ok(())
     }
 

@@ -181,7 +181,8 @@ pub(super) fn read_tombstone(reader: &mut Reader<'_>, version: u16) -> Result<To
     let count = reader.count(size_of::<UnpurgedRow>())?;
     let replica = |reader: &mut Reader<'_>| {
         let row: &UnpurgedRow = reader.fixed()?;
-        let (raft_group, shard) = (RaftGroupId(row.raft_group.get()), ShardId(row.shard.get()));
+        let raft_group = RaftGroupId(row.raft_group.get());
+        let shard = ShardId(row.shard.get());
         let node = if version == 1 { NodeId::FIRST } else { NodeId(reader.u32()?) };
         Ok(Unpurged { raft_group, node, shard })
     };

@@ -282,7 +282,9 @@ proptest! {
 #[test]
 fn a_drives_state_survives_a_snapshot_and_its_generation_never_falls() {
     use crate::metadata::{DriveChange, DriveState};
-    let (mut fixture, node, shard) = (Fixture::cluster(3, 2), NodeId(1), ShardId(1));
+    let mut fixture = Fixture::cluster(3, 2);
+    let node = NodeId(1);
+    let shard = ShardId(1);
     let directory = fixture.machine.view().node(node).unwrap().directory;
     let change = |state| {
         Command::Drive(DriveChange { node, directory, shards: vec![shard], state, accepts_loss: false })

@@ -26,7 +26,8 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let (topic, node) = (0..20_usize, 0..NODES_MAX + 2);
+    let topic = 0..20_usize;
+    let node = 0..NODES_MAX + 2;
     prop_oneof![
         6 => (0..12_u8, 0..5_u32, any::<u64>(), -1..4_i16)
             .prop_map(|(name, partitions, random, requested)| Step::Create { name, partitions, random, requested }),

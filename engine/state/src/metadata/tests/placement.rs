@@ -10,7 +10,8 @@ fn nodes_of(partition: &Partition) -> Vec<u32> {
 
 /// The preferred leader count and the replica count of each node.
 fn counts<'a>(partitions: impl IntoIterator<Item = &'a Partition>, nodes: u32) -> (Vec<usize>, Vec<usize>) {
-    let (mut leads, mut held) = (vec![0; nodes as usize], vec![0; nodes as usize]);
+    let mut leads = vec![0; nodes as usize];
+    let mut held = vec![0; nodes as usize];
     for partition in partitions {
         let places = nodes_of(partition);
         leads[places[0] as usize - 1] += 1;
@@ -263,7 +264,8 @@ fn followers_get_their_leaders_shard_number_and_each_shard_leads_equally() {
             features: flumen_model::node::features::Feature::AlignedShards.bit(),
         });
         let topic = fixture.create("wide", 12 * nodes * u32::from(shards));
-        let (mut leads, mut strays) = (std::collections::BTreeMap::<_, u32>::new(), 0);
+        let mut leads = std::collections::BTreeMap::<_, u32>::new();
+        let mut strays = 0;
         for replicas in topic.partitions.iter().map(|partition| &partition.replicas) {
             *leads.entry(replicas[0].place()).or_default() += 1;
             strays += replicas.iter().filter(|replica| replica.shard != replicas[0].shard).count();

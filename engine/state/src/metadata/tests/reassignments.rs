@@ -88,8 +88,8 @@ fn a_topic_deleted_during_a_reassignment_is_purged_on_all_its_nodes() {
     fixture.run(assign(id, &[4, 2, 3]).into());
     fixture.run(fixture.finish());
     fixture.run(assign(id, &[4, 5, 3]).into());
-    let (late, topic) =
-        (fixture.finish(), fixture.machine.view().partition_ref(id).expect("it is there").topic);
+    let late = fixture.finish();
+    let topic = fixture.machine.view().partition_ref(id).expect("it is there").topic;
     fixture.run(Command::DeleteTopic { topic });
     assert_eq!(fixture.run(late), Outcome::Unchanged);
     assert!((1..=5).all(|node| fixture.machine.view().unpurged_of(NodeId(node), ShardId(0)).count() == 1));

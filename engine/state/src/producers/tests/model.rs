@@ -184,7 +184,8 @@ struct Both {
 
 impl Both {
     fn new() -> Both {
-        let (table, model) = (Producers::new(PRODUCERS_MAX), Model::default());
+        let table = Producers::new(PRODUCERS_MAX);
+        let model = Model::default();
         Both { table, model, sent: vec![], index: 0, offset: 0 }
     }
 

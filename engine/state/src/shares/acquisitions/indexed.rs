@@ -223,7 +223,8 @@ impl IndexedJobs<'_> {
 
     /// What to read next, if anything.
     pub fn next_scan(&self) -> Option<Scan> {
-        let (index, order) = (&*self.index, self.index.order);
+        let index = &*self.index;
+        let order = self.index.order;
         let wants_jobs = index.count(Phase::Ready) < index.ready_wanted()
             && index.count(Phase::InFlight) + index.count(Phase::Retrying) < self.rules.window as usize
             && !index.is_full();
@@ -354,9 +355,11 @@ impl IndexedJobs<'_> {
         has_records: bool,
         acquired: &mut Vec<Acquired>,
     ) -> Option<usize> {
-        let (before, mut count) = (acquired.len(), Some(0));
+        let before = acquired.len();
+        let mut count = Some(0);
         for first in self.ready(within.start).take_while(|offset| *offset < within.end).take(records_max) {
-            let (end, deliveries) = (first.plus(1), self.next_delivery(first));
+            let end = first.plus(1);
+            let deliveries = self.next_delivery(first);
             count = count.filter(|_| deliveries <= ALONE_AFTER).map(|count| count + 1);
             if count.is_none() && (has_records || !acquired.is_empty()) {
                 break;
@@ -369,7 +372,8 @@ impl IndexedJobs<'_> {
                 break;
             }
         }
-        let (since, lock) = (self.bounds.now.mono, self.rules.lock);
+        let since = self.bounds.now.mono;
+        let lock = self.rules.lock;
         for &Acquired { first, end, deliveries } in &acquired[before..] {
             self.index.mark_in_flight(first..end);
             self.inherited.remove(&(first..end));

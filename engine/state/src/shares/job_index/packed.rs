@@ -36,10 +36,13 @@ struct Chunk {
 
 impl Chunk {
     fn of(jobs: &[(Offset, Job)]) -> Chunk {
-        let (mut bytes, mut next, mut previous) =
-            (Vec::with_capacity(16 * jobs.len()), jobs[0].0, Job::default());
-        let (mut counts, mut sequences) = ([0; 3], 0);
-        let (mut first_due, mut first_lives_from) = (UnixMillis(i64::MAX), UnixMillis(i64::MAX));
+        let mut bytes = Vec::with_capacity(16 * jobs.len());
+        let mut next = jobs[0].0;
+        let mut previous = Job::default();
+        let mut counts = [0; 3];
+        let mut sequences = 0;
+        let mut first_due = UnixMillis(i64::MAX);
+        let mut first_lives_from = UnixMillis(i64::MAX);
         for &(offset, job) in jobs {
             debug_assert!(job.can_be_packed() && offset >= next);
             let flags = job.phase as u8
@@ -67,7 +70,8 @@ impl Chunk {
                 first_due = first_due.min(job.due);
             }
             first_lives_from = first_lives_from.min(job.lives_from);
-            (next, previous) = (offset.plus(1), job);
+            next = offset.plus(1);
+            previous = job;
         }
         Chunk {
             bytes: bytes[..].into(),
@@ -80,10 +84,12 @@ impl Chunk {
     }
 
     fn jobs(&self, mut next: Offset) -> impl Iterator<Item = (Offset, Job)> {
-        let (mut reader, mut job) = (Reader::new(&self.bytes), Job::default());
+        let mut reader = Reader::new(&self.bytes);
+        let mut job = Job::default();
         let mut read = move || -> Result<(Offset, Job)> {
             let flags = reader.byte()?;
-            (job.phase, job.has_predecessor) = (PHASES[usize::from(flags & 3)], flags & HAS_PREDECESSOR != 0);
+            job.phase = PHASES[usize::from(flags & 3)];
+            job.has_predecessor = flags & HAS_PREDECESSOR != 0;
             if flags & HAS_NEW_KEY != 0 {
                 job.key = NonZeroU64::new(u64::from_le_bytes(
                     reader.take(8)?.try_into().expect("it has eight bytes"),
@@ -130,7 +136,8 @@ impl PackedJobs {
             jobs.splice(..0, self.take_chunk(before));
         }
         for some in jobs.chunks(CHUNK_JOBS) {
-            let (first, chunk) = (some[0].0, Chunk::of(some));
+            let first = some[0].0;
+            let chunk = Chunk::of(some);
             self.account(&chunk, |total, part| *total += part);
             self.timers
                 .extend((chunk.counts[Phase::Scheduled as usize] > 0).then_some((chunk.first_due, first)));

@@ -30,7 +30,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 fn check(index: &JobIndex, model: &[JobInfo], now: UnixMillis) {
-    let (mut keys, mut counts) = (BTreeSet::new(), [0; 3]);
+    let mut keys = BTreeSet::new();
+    let mut counts = [0; 3];
     for job in model {
         let phase = match job.key.is_some_and(|key| !keys.insert(key)) {
             _ if job.due > now => Phase::Scheduled,

@@ -88,8 +88,8 @@ fn a_removed_record_is_left_to_its_worker_and_is_not_redelivered() {
 
 #[test]
 fn a_gap_at_the_start_of_a_batch_does_not_end_its_delivery_delay() {
-    let (mut leader, rules) =
-        (Leader::new(Ledger::new(Offset(0), true), 9), Rules { delay_ms: 500, ..RULES });
+    let mut leader = Leader::new(Ledger::new(Offset(0), true), 9);
+    let rules = Rules { delay_ms: 500, ..RULES };
     let bounds = leader.bounds();
     leader.acquisitions.note_times([(run(3, 9), bounds.now.wall)].into_iter(), &bounds, &rules);
     assert_eq!(leader.acquisitions.acquire(holder(1), &stored([8], Offset(0)), 9, &bounds, &rules), []);

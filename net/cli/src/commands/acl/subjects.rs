@@ -25,7 +25,8 @@ pub(super) fn alternatives(node_client: &mut NodeClient, typed: &str) -> BTreeSe
     let Some(name) = typed.strip_prefix("User:").filter(|name| name.contains('=')) else {
         return BTreeSet::new();
     };
-    let (policy, subjects) = (policy(node_client), subjects_spelled(name));
+    let policy = policy(node_client);
+    let subjects = subjects_spelled(name);
     if subjects.is_empty() || policy.principal_source == PrincipalSource::Uri {
         print::note(
             "warning: this name may not be the principal of a certificate; `flumen acl add --certificate FILE` finds that",

@@ -86,7 +86,8 @@ pub(super) fn acls(plan: &Plan, dry_run: bool) -> String {
 }
 
 pub(super) fn adoption(adoption: &Adoption, mirror: &str, all: bool) -> String {
-    let (adopted, count) = (adoption.adopted, adoption.different_count);
+    let adopted = adoption.adopted;
+    let count = adoption.different_count;
     let title = match all {
         true => format!("{count} were not the source's, and are deleted or replaced"),
         false => format!(

@@ -36,8 +36,11 @@ pub(super) fn run(
     topics: &[String],
     output: OutputFormat,
 ) -> Result<bool> {
-    let (bar, mut summary, mut from) = (progress::fraction("comparing"), Summary::default(), None);
-    let (mut advanced, mut printed) = (Instant::now(), Instant::now());
+    let bar = progress::fraction("comparing");
+    let mut summary = Summary::default();
+    let mut from = None;
+    let mut advanced = Instant::now();
+    let mut printed = Instant::now();
     loop {
         let operation =
             Operation::Verify { name: name.to_owned(), topics: topics.to_vec(), from: from.clone() };
@@ -48,7 +51,9 @@ pub(super) fn run(
             }
             response => response.inspect_err(|_| bar.finish_and_clear())?.verification.unwrap_or_default(),
         };
-        (summary.partitions, from, advanced) = (step.partitions, step.next, Instant::now());
+        summary.partitions = step.partitions;
+        from = step.next;
+        advanced = Instant::now();
         summary.records += step.records;
         summary.difference_count += step.differences.len() as u64;
         summary.differences.extend(step.differences.into_iter().take(ROWS_MAX - summary.differences.len()));

@@ -33,7 +33,8 @@ pub(super) fn run(args: &CertArgs, now: UnixMillis, output: OutputFormat) -> Res
 fn node(args: &CertArgs, host: &str, now: UnixMillis) -> Result<NodeReport> {
     names::check_host(host)?;
     args.alt_names.iter().try_for_each(|name| names::check_alt_name(name.trim()))?;
-    let (cluster, path) = (load(args)?, args.directory.join(host));
+    let cluster = load(args)?;
+    let path = args.directory.join(host);
     if path.join(client_files::PROFILE).exists() {
         return Err(refused(format!("{} is a client's folder; use another host name", path.display())));
     }
@@ -45,7 +46,8 @@ fn node(args: &CertArgs, host: &str, now: UnixMillis) -> Result<NodeReport> {
 
 fn client(args: &CertArgs, name: &str, now: UnixMillis) -> Result<ClientReport> {
     names::check_client(name)?;
-    let (cluster, path) = (load(args)?, args.directory.join(name));
+    let cluster = load(args)?;
+    let path = args.directory.join(name);
     if path.join(PASSWORD).exists() {
         return Err(refused(format!(
             "{} holds the settings of a user with a password; choose another name, or move that folder",
@@ -78,8 +80,10 @@ fn load(args: &CertArgs) -> Result<ClusterFiles> {
             ))
         })
     };
-    let (peer_secret, admin_verifiers) = (read(PEER_SECRET)?, read(ADMIN_VERIFIERS)?);
-    let (ca, key) = (Pem::read(&args.directory.join(CA))?, args.directory.join(CA_KEY));
+    let peer_secret = read(PEER_SECRET)?;
+    let admin_verifiers = read(ADMIN_VERIFIERS)?;
+    let ca = Pem::read(&args.directory.join(CA))?;
+    let key = args.directory.join(CA_KEY);
     if args.directory.join(CERTIFICATE).exists() && !key.exists() {
         return Err(refused(format!(
             "{} is a node's folder; pass the directory that `flumen security init` wrote",

@@ -120,7 +120,8 @@ fn java_settings(login: Login<'_>, ca: Option<&str>, folder: &str) -> String {
     match login {
         Login::Password { username, password } => {
             const MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
-            let (username, password) = (escape_jaas(username), escape_jaas(password));
+            let username = escape_jaas(username);
+            let password = escape_jaas(password);
             set("security.protocol", "SASL_SSL");
             set("sasl.mechanism", MECHANISM);
             set(

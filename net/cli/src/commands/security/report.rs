@@ -168,7 +168,8 @@ impl Report {
                 (None, Some(mode)) => mode.0.to_string(),
                 (None, None) => "runs without --security".to_owned(),
             };
-            let (certificate, ca) = (time(row.certificate_expiry_ms), time(row.ca_expiry_ms));
+            let certificate = time(row.certificate_expiry_ms);
+            let ca = time(row.ca_expiry_ms);
             nodes.row([row.node.to_string(), row.address.clone(), certificate, ca, security]);
         }
         format!("security mode: {}\n{nodes}{}{}", self.mode(), self.details_text(), self.clients_text())

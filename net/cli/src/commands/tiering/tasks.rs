@@ -19,8 +19,9 @@ fn run(
     activity: &'static str,
 ) -> Result<Vec<PartitionResult>> {
     let operation = Operation::Run { number: RandomState::new().hash_one(()), task, topics: topics.to_vec() };
-    let (mut client, bar, mut active_at) =
-        (connect(servers, TIMEOUT)?, progress::fraction(activity), Instant::now());
+    let mut client = connect(servers, TIMEOUT)?;
+    let bar = progress::fraction(activity);
+    let mut active_at = Instant::now();
     loop {
         let results: Vec<PartitionResult> =
             call(&mut client, &operation).inspect_err(|_| bar.finish_and_clear())?;
@@ -79,7 +80,8 @@ pub(super) fn verify(
     ]);
     for topic in results.chunk_by(|one, next| one.topic == next.topic) {
         let all = || topic.iter().map(|one| &one.result);
-        let (intact, bad): (u64, u64) = (all().map(|one| one.intact).sum(), all().map(|one| one.bad).sum());
+        let intact: u64 = all().map(|one| one.intact).sum();
+        let bad: u64 = all().map(|one| one.bad).sum();
         let states = [
             (all().any(|one| !one.lost.is_empty()), "incomplete"),
             (all().any(|one| one.problem.is_some()), "failed"),

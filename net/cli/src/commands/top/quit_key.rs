@@ -16,7 +16,8 @@ impl QuitKey {
     /// Ends the process at the key. `None` if standard input is not a terminal that this process may read.
     pub(super) fn watch() -> Option<QuitKey> {
         let saved = tcgetattr(stdin()).ok().filter(|_| !is_in_background())?;
-        let (mut modes, signal) = (saved.clone(), Arc::new(AtomicUsize::new(0)));
+        let mut modes = saved.clone();
+        let signal = Arc::new(AtomicUsize::new(0));
         for number in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
             let _ = signal_hook::flag::register_usize(number, signal.clone(), number as usize);
         }
@@ -50,7 +51,8 @@ fn is_in_background() -> bool {
 
 /// A terminal that has closed counts as the key.
 fn is_quit_pressed() -> bool {
-    let (input, mut key) = (stdin(), [0]);
+    let input = stdin();
+    let mut key = [0];
     poll(&mut [PollFd::new(&input, PollFlags::IN)], Some(&POLL_TIMEOUT)) == Ok(1)
         && (rustix::io::read(&input, &mut key) != Ok(1) || key.eq_ignore_ascii_case(b"q"))
 }

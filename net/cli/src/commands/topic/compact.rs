@@ -31,7 +31,8 @@ pub(super) fn run(
     args: &CompactTopic,
     output: OutputFormat,
 ) -> Result<()> {
-    let (name, topic) = (&args.name, node_client.topic(&args.name)?);
+    let name = &args.name;
+    let topic = node_client.topic(&args.name)?;
     if !is_compacted(&topic) {
         let message = format!(
             "topic {name} is not compacted; to keep only the newest record of each key, run \
@@ -115,8 +116,11 @@ fn wait(
     progress: &mut Progress,
     until: Option<Instant>,
 ) -> Result<()> {
-    let (bar, began) = (print::progress::fraction("compacting"), Instant::now());
-    let (mut requested, mut noted, mut active) = (began, began, began);
+    let bar = print::progress::fraction("compacting");
+    let began = Instant::now();
+    let mut requested = began;
+    let mut noted = began;
+    let mut active = began;
     while !progress.is_settled()
         && active.elapsed() < STALL_TIMEOUT
         && until.is_none_or(|until| Instant::now() < until)

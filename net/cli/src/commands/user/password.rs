@@ -13,7 +13,8 @@ const FILE_BYTES_MAX: usize = 1024;
 /// Reads a password from a file, or from standard input for `-`. Without a file, generates one.
 pub(super) fn read_or_generate(file: Option<&Path>) -> Result<String> {
     let Some(path) = file else { return Ok(generate_password()) };
-    let (mut bytes, limit) = (Vec::new(), FILE_BYTES_MAX as u64 + 1);
+    let mut bytes = Vec::new();
+    let limit = FILE_BYTES_MAX as u64 + 1;
     let read = match path == Path::new("-") {
         true => io::stdin().take(limit).read_to_end(&mut bytes),
         false => File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes)),

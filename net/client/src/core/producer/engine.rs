@@ -335,7 +335,8 @@ impl ProducerEngine {
         let (finished, misrouted) =
             queue.send_queue.on_response(correlation, result, now, self.session.rng());
         if let Some(finished) = finished {
-            let (topic, partition) = (queue.topic.clone(), queue.partition);
+            let topic = queue.topic.clone();
+            let partition = queue.partition;
             self.finish(&topic, partition, finished);
         }
         if misrouted {
@@ -348,7 +349,8 @@ impl ProducerEngine {
         self.identity_call = None;
         match result.and_then(|body| decode_reply::<InitProducerRequest>(&body)) {
             Ok(reply) => {
-                let (producer_id, producer_epoch) = (reply.producer_id, reply.producer_epoch);
+                let producer_id = reply.producer_id;
+                let producer_epoch = reply.producer_epoch;
                 self.identity = Some(Identity { producer_id, producer_epoch, is_transactional: false });
                 self.schedule_all(now);
             }
@@ -420,7 +422,8 @@ impl ProducerEngine {
         let queue = self.queues.get_mut(&raft_group).expect("a scheduled queue exists");
         let mut late = Vec::new();
         queue.send_queue.expire(now, timeout, why, &mut late);
-        let (topic, partition) = (queue.topic.clone(), queue.partition);
+        let topic = queue.topic.clone();
+        let partition = queue.partition;
         late.into_iter().for_each(|one| self.finish(&topic, partition, one));
     }
 
@@ -468,7 +471,8 @@ impl ProducerEngine {
             Err(error) => queue.send_queue.on_fatal_error(place, error),
         };
         if let Some(finished) = finished {
-            let (topic, partition) = (queue.topic.clone(), queue.partition);
+            let topic = queue.topic.clone();
+            let partition = queue.partition;
             self.finish(&topic, partition, finished);
         }
         true

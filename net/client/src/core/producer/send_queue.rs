@@ -181,14 +181,16 @@ impl SendQueue {
         if !follows || self.builder.bytes() + append.bytes > self.batch_bytes {
             self.close_batch(pool);
         }
-        let (before, mut tag) = (self.builder.bytes(), Some(append.tag));
+        let before = self.builder.bytes();
+        let mut tag = Some(append.tag);
         for record in append.records {
             // Only a single record can fail here: a conditional append was checked when it was accepted.
             self.builder.append(record.timestamp, record.key, record.value, record.headers)?;
             self.tags.push(tag.take());
         }
         if before == 0 {
-            (self.open_since, self.open_expected) = (now, append.expected);
+            self.open_since = now;
+            self.open_expected = append.expected;
         }
         let after = self.builder.bytes();
         if after >= self.batch_bytes {

@@ -113,7 +113,8 @@ impl Session {
             self.send_once(&PingRequest {}, PRIMARY, now);
         }
         self.mark_former_leaders();
-        let (mut replaced, mut silent_bootstrap) = (Vec::new(), None);
+        let mut replaced = Vec::new();
+        let mut silent_bootstrap = None;
         for (place, link) in &mut self.links {
             let Some(live) = &mut link.live else { continue };
             live.check_silence(now);
@@ -164,8 +165,8 @@ impl Session {
         // A node that proxies all requests names no leaders.
         let leads =
             live.connection.as_ref().is_some_and(Connection::follows) && self.routes.uses_bootstrap_link();
-        let (since, is_replaceable) =
-            (live.last_activity, !leads && !self.calls.has_unrepeatable_in_flight());
+        let since = live.last_activity;
+        let is_replaceable = !leads && !self.calls.has_unrepeatable_in_flight();
         live.has_lost_leadership
             || (is_replaceable && self.standby.has_timed_out(since, self.standby.promotions, now))
     }
@@ -185,7 +186,8 @@ impl Session {
     fn close_standby(&mut self) {
         if let Some(link) = self.links.remove(&STANDBY) {
             self.to_close.extend(link.live.map(|live| live.socket));
-            (self.standby.failures, self.standby.deadline) = (0, None);
+            self.standby.failures = 0;
+            self.standby.deadline = None;
         }
     }
 

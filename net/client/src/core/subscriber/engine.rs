@@ -269,7 +269,8 @@ impl SubscriberEngine {
             return;
         }
         if let Some((records, end)) = part.paused_batch.take() {
-            (self.records, self.reading) = (records, Some((id, end)));
+            self.records = records;
+            self.reading = Some((id, end));
             return self.ready.push_back(id);
         }
         let Some(run) = part.queue.front_mut() else {

@@ -115,13 +115,17 @@ impl PartitionState {
         self.queued_bytes = 0;
         self.target = target;
         self.seeking = true;
-        (self.position, self.reset_from, self.compacted_from) = (None, None, None);
+        self.position = None;
+        self.reset_from = None;
+        self.compacted_from = None;
         self.phase = if self.route.is_some() { Phase::NeedsOffset } else { Phase::Unrouted };
         self.not_before = Moment::default();
     }
 
     pub(crate) fn unassign(&mut self) {
-        (self.is_assigned, self.position, self.first_uncommitted) = (false, None, None);
+        self.is_assigned = false;
+        self.position = None;
+        self.first_uncommitted = None;
     }
 
     pub(crate) fn set_committed(&mut self, offset: Offset) {

@@ -27,8 +27,8 @@ pub(super) enum Response {
 
 impl Request {
     pub(super) fn encode(&self, uses_edns: bool) -> io::Result<Vec<u8>> {
-        let (mut packet, name) =
-            (Packet::new_query(self.id), Name::new(&self.name).map_err(io::Error::other)?);
+        let mut packet = Packet::new_query(self.id);
+        let name = Name::new(&self.name).map_err(io::Error::other)?;
         packet.set_flags(PacketFlag::RECURSION_DESIRED);
         packet.questions.push(Question::new(name, self.family.into(), CLASS::IN.into(), false));
         *packet.opt_mut() =

@@ -40,9 +40,10 @@ impl Reply<'_> {
 
 fn respond(request: &[u8], behavior: Behavior) -> (u64, Vec<u8>) {
     let request = Packet::parse(request).unwrap();
-    let (question, has_edns) = (&request.questions[0], request.opt().is_some());
-    let (is_ipv6, exists) =
-        (question.qtype == TYPE::AAAA.into(), question.qname.to_string() == "node.b.test");
+    let question = &request.questions[0];
+    let has_edns = request.opt().is_some();
+    let is_ipv6 = question.qtype == TYPE::AAAA.into();
+    let exists = question.qname.to_string() == "node.b.test";
     let mut reply =
         Reply { packet: request.into_reply(), is_ipv6, has_edns, exists, delay_ms: 0, bytes_max: usize::MAX };
     reply.packet.set_flags(PacketFlag::RECURSION_AVAILABLE);
@@ -74,7 +75,8 @@ fn run(plan: SearchPlan, mut serve: impl FnMut(u64)) -> Result<u64> {
     let mut lookup = Lookup::begin(plan, Moment::default())?;
     for ms in (0..6_000).step_by(10) {
         serve(ms);
-        let (now, wait) = (Moment(Duration::from_millis(ms)), Timespec { tv_sec: 0, tv_nsec: 500_000 });
+        let now = Moment(Duration::from_millis(ms));
+        let wait = Timespec { tv_sec: 0, tv_nsec: 500_000 };
         let is_ready = poll(&mut [PollFd::new(&lookup.epoll, PollFlags::IN)], Some(&wait)) == Ok(1);
         if is_ready || lookup.deadline().is_some_and(|deadline| deadline <= now) {
             let Socket::Resolving(next) = lookup.advance("node", 0, now)? else { return Ok(ms) };
@@ -96,7 +98,9 @@ fn connect_with(behaviors: &[Behavior], change: fn(&mut SearchPlan)) -> Result<u
     let node = TcpListener::bind((NODE, 0)).unwrap();
     let mut plan = plan(servers.iter().map(|((udp, _), _)| udp.local_addr().unwrap()).collect(), &node);
     change(&mut plan);
-    let (mut datagrams, mut streams, mut buffer) = (Vec::new(), Vec::new(), [0; 512]);
+    let mut datagrams = Vec::new();
+    let mut streams = Vec::new();
+    let mut buffer = [0; 512];
     run(plan, |now| {
         for ((udp, tcp), behavior) in &servers {
             while let Ok((size, client)) = udp.recv_from(&mut buffer) {

@@ -34,7 +34,8 @@ fn client(address: &str) -> Client {
 fn an_event_loop_sends_and_reads_each_record_once_through_kills() {
     let server = Server::start(Node::new(2).with_topic("t", 3));
     let small = ProducerSettings { buffer_bytes_max: 2_000, batch_bytes: 200, ..Default::default() };
-    let (mut producer, killer) = (client(&server.addr).producer(small).unwrap(), Killer::start(&server));
+    let mut producer = client(&server.addr).producer(small).unwrap();
+    let killer = Killer::start(&server);
     let mut acked = 0;
     for tag in 0..2_000 {
         while producer.send(&RecordRef::new("t", tag.to_string().as_bytes()), tag) == Err(SendError::Full) {
@@ -44,8 +45,8 @@ fn an_event_loop_sends_and_reads_each_record_once_through_kills() {
     assert!(acked > 1_500, "the buffer is bounded");
     assert!(producer.flush(Duration::MAX));
     assert_eq!(producer.timeout(), Duration::ZERO, "results are waiting");
-    let (mut subscriber, mut read) =
-        (client(&server.addr).subscriber(Default::default()).unwrap(), Vec::new());
+    let mut subscriber = client(&server.addr).subscriber(Default::default()).unwrap();
+    let mut read = Vec::new();
     subscriber.add_topic("t");
     while read.len() < 2_000 {
         match subscriber.poll(Duration::ZERO).unwrap() {
@@ -65,7 +66,8 @@ fn an_event_loop_sends_and_reads_each_record_once_through_kills() {
 fn a_node_that_stops_reading_blocks_no_call() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let unacked = ProducerSettings { acks: Acks::None, idempotence: false, ..Default::default() };
-    let (mut producer, value) = (client(&server.addr).producer(unacked).unwrap(), vec![b'x'; 500_000]);
+    let mut producer = client(&server.addr).producer(unacked).unwrap();
+    let value = vec![b'x'; 500_000];
     producer.send(&RecordRef::new("t", b""), 0).unwrap();
     next_tag(&mut producer);
     let frozen = server.node();
@@ -141,7 +143,8 @@ fn a_name_server_is_not_blamed_for_responses_that_are_read_late() {
 
 #[test]
 fn a_truncated_response_is_not_reported_as_an_unknown_name() {
-    let (server, mut buffer) = (Server::start(Node::new(1)), [0; 512]);
+    let server = Server::start(Node::new(1));
+    let mut buffer = [0; 512];
     let bind = |_| {
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
         UdpSocket::bind(tcp.local_addr().unwrap()).ok().zip(Some(tcp))

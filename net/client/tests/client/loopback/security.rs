@@ -115,8 +115,8 @@ async fn each_handle_reports_a_refusal_and_then_stops_connecting() {
     let server = server();
     for (security, text) in [(login(&server, "wrong"), "wrong user"), (server.tls(), "needs a login")] {
         let client = Client::new(&server.addr, limited()).with_security(security);
-        let (producer, admin) =
-            (client.producer(ProducerSettings::default()).unwrap(), client.admin().unwrap());
+        let producer = client.producer(ProducerSettings::default()).unwrap();
+        let admin = client.admin().unwrap();
         let mut subscriber = client.subscriber(SubscriberSettings::default()).unwrap();
         let mut worker = client.worker("t", WorkerSettings::default()).unwrap();
         subscriber.add_topic("t");
@@ -142,7 +142,8 @@ async fn each_handle_reports_a_refusal_and_then_stops_connecting() {
 
 #[test]
 fn an_untrusted_or_misnamed_node_gets_no_credentials() {
-    let (other, server) = (server(), SecureServer::start(Node::new(1).with_topic("t", 1), "one.example"));
+    let other = server();
+    let server = SecureServer::start(Node::new(1).with_topic("t", 1), "one.example");
     let by_name = |security: Security| security.with_server_name("one.example").unwrap();
     for security in [by_name(login(&other, "right")), login(&server, "right")] {
         assert_error(&send(&mut producer(&server.addr, security), "v").unwrap_err(), Code::Tls, &server.addr);
@@ -219,8 +220,8 @@ async fn a_leader_that_alone_refuses_the_login_is_reached_through_the_bootstrap_
     let client = Client::new(&server.addr, limited()).with_security(login(&server, "right"));
     let new_producer = || client.producer(ProducerSettings::default()).unwrap();
     let record = || NewRecord::to("t").value("v");
-    let (producer, mut subscriber) =
-        (new_producer(), client.subscriber(SubscriberSettings::default()).unwrap());
+    let producer = new_producer();
+    let mut subscriber = client.subscriber(SubscriberSettings::default()).unwrap();
     subscriber.add_topic("t");
     producer.send(record()).await.unwrap();
     subscriber.next().await.unwrap();
@@ -287,7 +288,8 @@ fn a_denied_record_fails_alone() {
 
 #[test]
 fn open_connections_log_in_again_with_the_renewed_token() {
-    let (server, file) = (server(), tempfile::NamedTempFile::new().unwrap());
+    let server = server();
+    let file = tempfile::NamedTempFile::new().unwrap();
     server.listener().session_lifetime_ms = 1_500;
     std::fs::write(file.path(), "right.1\n").unwrap();
     let security = server.tls().with_token_file(file.path());

@@ -79,7 +79,8 @@ fn a_stalled_handshake_times_out_without_a_byte_and_an_oversized_one_ends_early(
         oversized[5..9].copy_from_slice(&[1, 0, 0xf0, 0]);
         for (sent, is_early) in [(STALLED_HELLO.to_vec(), false), (oversized, true)] {
             let (client, server) = sockets(&backend, 0).await;
-            let (served, start) = (serve(&backend, &acceptor, server), backend.now());
+            let served = serve(&backend, &acceptor, server);
+            let start = backend.now();
             let _ = client.write(vec![sent.into()]).await;
             assert!(!timeout(&backend, 2 * TIMEOUT, served).await.unwrap());
             assert_eq!(backend.now().since(start) < TIMEOUT, is_early);
@@ -92,8 +93,11 @@ fn a_stalled_handshake_times_out_without_a_byte_and_an_oversized_one_ends_early(
 #[test]
 fn all_clients_of_a_storm_from_one_address_get_in_and_another_address_overtakes_them() {
     run(0..1, async |backend, certificates| {
-        let (acceptor, config) = (Rc::new(certificates.acceptor(&backend)), certificates.client(None));
-        let (order, mut pairs, mut tasks) = (Rc::new(RefCell::new(Vec::new())), Vec::new(), Vec::new());
+        let acceptor = Rc::new(certificates.acceptor(&backend));
+        let config = certificates.client(None);
+        let order = Rc::new(RefCell::new(Vec::new()));
+        let mut pairs = Vec::new();
+        let mut tasks = Vec::new();
         for host in [0; 4 * HANDSHAKES_PER_ADDRESS_MAX].into_iter().chain([1]) {
             pairs.push((host, sockets(&backend, host).await));
         }
@@ -101,7 +105,9 @@ fn all_clients_of_a_storm_from_one_address_get_in_and_another_address_overtakes_
             if host == 1 {
                 backend.sleep(Duration::from_millis(5)).await;
             }
-            let (task, config, order) = (backend.clone(), config.clone(), order.clone());
+            let task = backend.clone();
+            let config = config.clone();
+            let order = order.clone();
             let acceptor = acceptor.clone();
             tasks.push(backend.spawn(async move {
                 let served = serve(&task, &acceptor, server);
@@ -122,7 +128,8 @@ fn all_clients_of_a_storm_from_one_address_get_in_and_another_address_overtakes_
 #[test]
 fn stalled_handshakes_make_way_for_a_client_behind_the_same_address() {
     run(0..2, async |backend, certificates| {
-        let (acceptor, mut stalled) = (Rc::new(certificates.acceptor(&backend)), Vec::new());
+        let acceptor = Rc::new(certificates.acceptor(&backend));
+        let mut stalled = Vec::new();
         for _ in 0..2 * HANDSHAKES_PER_ADDRESS_MAX {
             let (client, server) = sockets(&backend, 0).await;
             drop(serve(&backend, &acceptor, server));
@@ -130,7 +137,8 @@ fn stalled_handshakes_make_way_for_a_client_behind_the_same_address() {
             stalled.push(client);
         }
         let (client, server) = sockets(&backend, 0).await;
-        let (served, started) = (serve(&backend, &acceptor, server), backend.now());
+        let served = serve(&backend, &acceptor, server);
+        let started = backend.now();
         let client = connect_tls(&backend, client, certificates.client(None)).await;
         assert!(client.is_ok() && served.await);
         // In simulated time. Without the cut, the first stalled handshakes would end only at their timeout.
@@ -141,7 +149,8 @@ fn stalled_handshakes_make_way_for_a_client_behind_the_same_address() {
 #[test]
 fn the_limits_count_an_ipv6_network_as_one_address_and_all_addresses_together() {
     run(0..1, async |backend, _| {
-        let (limit, mut turns) = (HandshakeLimit::new(), Vec::new());
+        let limit = HandshakeLimit::new();
+        let mut turns = Vec::new();
         let in_network = |host: usize| IpAddr::from([0x2001, 0xdb8, 0, 1, 0, 0, 0, host as u16]);
         for host in 0..HANDSHAKES_PER_ADDRESS_MAX {
             turns.push(limit.acquire(in_network(host)).await);
@@ -168,7 +177,8 @@ fn a_client_hello_that_is_changed_or_followed_by_an_alert_ends_with_its_connecti
             config.max_fragment_size = Some(record_bytes);
             let connection =
                 flumen_tls::rustls::ClientConnection::new(config.into(), HOSTS[0].try_into().unwrap());
-            let (mut connection, mut hello) = (connection.unwrap(), Vec::new());
+            let mut connection = connection.unwrap();
+            let mut hello = Vec::new();
             while connection.write_tls(&mut hello).unwrap() > 0 {}
             let at = 2 + below(hello.len() - 2);
             let boundary = at.next_multiple_of(record_bytes).min(hello.len());

@@ -17,7 +17,8 @@ fn slices_of_any_size_arrive_in_order_through_buffers_of_any_size() {
         let (client, server) = connected(&backend, &certificates, certificates.client(None)).await;
         for step in [100, 16_384, 1 << 20] {
             let sent = pattern(300_000);
-            let (mut slices, mut rest) = (vec![Bytes::new(); 70], sent.clone());
+            let mut slices = vec![Bytes::new(); 70];
+            let mut rest = sent.clone();
             while !rest.is_empty() {
                 let bytes = backend.entropy() as usize % if slices.len() % 100 == 0 { 150_000 } else { 300 };
                 slices.push(rest.split_to(bytes.min(rest.len())));
@@ -63,7 +64,8 @@ fn cancelled_reads_lose_nothing() {
             }
         };
         let impatient = async {
-            let (mut received, mut cancelled) = (Vec::new(), 0);
+            let mut received = Vec::new();
+            let mut cancelled = 0;
             while received.len() < sent.len() {
                 match timeout(&backend, Duration::from_millis(1), server.read(BytesMut::with_capacity(999)))
                     .await
@@ -107,7 +109,8 @@ fn both_ends_of_a_link_between_nodes_have_the_same_channel_binding() {
             crate::accept_tls(&backend, server, certificates.node.server_config(), first_bytes).await
         };
         let (client, server) = join2(connect_tls(&backend, client, certificates.client(None)), accept).await;
-        let (client, server) = (client.unwrap(), server.unwrap());
+        let client = client.unwrap();
+        let server = server.unwrap();
         assert!(server.channel_binding().is_some_and(|binding| Some(binding) == client.channel_binding()));
     });
 }

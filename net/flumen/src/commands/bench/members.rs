@@ -51,8 +51,8 @@ impl Members for Processes {
     }
 
     fn read(&self, member: &Member, visit: &mut dyn FnMut(&str, u32, &[u8])) -> Result<()> {
-        let (machine, data) =
-            (machine::for_tool(true)?, DataPaths::new(member.directories().cloned().collect())?);
+        let machine = machine::for_tool(true)?;
+        let data = DataPaths::new(member.directories().cloned().collect())?;
         let (sender, receiver) = sync_channel(RUNS_MAX);
         let reading = thread::spawn(move || flumen_real_node::send_stored_batches(machine, data, sender));
         for stored in receiver {

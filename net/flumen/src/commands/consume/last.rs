@@ -18,14 +18,18 @@ pub(super) fn start_of_last(
     count: u64,
 ) -> Result<Offset> {
     let mut search = || {
-        let (mut end, mut missing, mut length) = (offsets.end, count, count);
+        let mut end = offsets.end;
+        let mut missing = count;
+        let mut length = count;
         while missing > 0 && end > offsets.start {
             let start = Offset(end.0.saturating_sub(length)).max(offsets.start);
             let (found, _) = count_records(node_client, partition, start..end, u64::MAX)?;
             if found > missing {
                 return Ok(count_records(node_client, partition, start..end, found - missing)?.1);
             }
-            (end, missing, length) = (start, missing - found, length.saturating_mul(2));
+            end = start;
+            missing = missing - found;
+            length = length.saturating_mul(2);
         }
         Ok(end)
     };
@@ -47,7 +51,9 @@ fn count_records(
     range: Range<Offset>,
     count_max: u64,
 ) -> Result<(u64, Offset)> {
-    let (mut offset, mut count, mut counted_to) = (range.start, 0, range.start);
+    let mut offset = range.start;
+    let mut count = 0;
+    let mut counted_to = range.start;
     while offset < range.end && count < count_max {
         let fetch =
             FetchRequest { group: partition.group, offset, bytes_max: FETCH_BYTES, wait_ms: 0, bytes_min: 0 };
@@ -58,7 +64,8 @@ fn count_records(
                 let (start, end) = (records.start.max(from), records.end.min(range.end));
                 let counted = end.0.saturating_sub(start.0).min(count_max - count);
                 if counted > 0 {
-                    (count, counted_to) = (count + counted, start.plus(counted));
+                    count = count + counted;
+                    counted_to = start.plus(counted);
                 }
             })?;
             offset = batch.next_offset();

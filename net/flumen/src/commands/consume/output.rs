@@ -69,7 +69,8 @@ impl Output {
             Some(*end)
         });
         let end = ends.take_while(|end| *end <= self.chunk_bytes).last().unwrap_or(self.chunk_bytes);
-        let (out, wait) = (io::stdout(), Timespec::try_from(wait).ok());
+        let out = io::stdout();
+        let wait = Timespec::try_from(wait).ok();
         let written =
             poll(&mut [PollFd::new(&out, PollFlags::OUT)], wait.as_ref()).and_then(|ready| match ready {
                 0 => Err(Errno::AGAIN),

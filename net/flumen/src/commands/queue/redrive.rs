@@ -146,8 +146,9 @@ impl Redrive {
             reply => reply?.positions,
         };
         let states = self.node_client.describe_leaders(&dead_letters.partitions)?;
-        let (mut gaps, mut skipped, mut keeps_offsets) =
-            (offset_gaps(&mut self.node_client, &states)?, 0, false);
+        let mut gaps = offset_gaps(&mut self.node_client, &states)?;
+        let mut skipped = 0;
+        let mut keeps_offsets = false;
         for source in &dead_letters.partitions {
             // Jobs that fail again during this run stay in the dead-letter topic.
             let end = self.node_client.offset(source, OffsetOf::Latest)?.unwrap_or_default();
@@ -247,7 +248,10 @@ impl Redrive {
         end: Offset,
         bytes_max: usize,
     ) -> Result<Vec<Job>> {
-        let (mut jobs, mut bytes, mut next, mut scratch) = (Vec::new(), 0, start, Vec::new());
+        let mut jobs = Vec::new();
+        let mut bytes = 0;
+        let mut next = start;
+        let mut scratch = Vec::new();
         while next < end {
             let fetch = FetchRequest {
                 group: source.group,
@@ -305,7 +309,8 @@ impl Redrive {
             }
         });
         appended.map_err(|error| {
-            let (queue, offset) = (&self.queue.name, jobs[0].offset);
+            let queue = &self.queue.name;
+            let offset = jobs[0].offset;
             let message = format!(
                 "failed to move the dead letter at offset {offset} back to {queue}, after {} others: {error}; run the command \
                  again to continue",
@@ -378,7 +383,8 @@ impl Job {
 /// The jobs get the current time, so that the queue's time to live and delay start again.
 fn encode(jobs: &[Job], transfer: Transfer, compression: Compression) -> Result<Bytes> {
     let mut builder = BatchBuilder::new(0, compression)?.with_uncompressed_limit(DECOMPRESSED_BYTES_MAX);
-    let (producer_id, time) = (ProducerId(transfer.producer), now());
+    let producer_id = ProducerId(transfer.producer);
+    let time = now();
     builder.set_sequence(Sequence { producer_id, producer_epoch: 0, base_sequence: transfer.sequence });
     for job in jobs {
         let headers: Vec<_> = job.headers.iter().map(|(key, value)| (&key[..], value.as_deref())).collect();

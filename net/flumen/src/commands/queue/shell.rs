@@ -86,7 +86,9 @@ impl<'a> SimpleCommand<'a> {
 
 /// The simple commands up to the first construct that is not understood here, and whether that is the whole command line.
 fn parse(command: &str) -> (Vec<SimpleCommand<'_>>, bool) {
-    let (mut steps, mut step, mut rest) = (Vec::new(), SimpleCommand::default(), command);
+    let mut steps = Vec::new();
+    let mut step = SimpleCommand::default();
+    let mut rest = command;
     let mut is_redirection = false;
     let is_complete = loop {
         rest = rest.trim_start_matches([' ', '\t']);
@@ -100,7 +102,8 @@ fn parse(command: &str) -> (Vec<SimpleCommand<'_>>, bool) {
             break false;
         } else if let Some(length) = starts(&[">&", "<&", ">>", ">", "<"]) {
             step.words.pop_if(|word| word.parse::<u8>().is_ok());
-            (rest, is_redirection) = (&rest[length..], true);
+            rest = &rest[length..];
+            is_redirection = true;
         } else if let Some(length) = starts(&["&&", "&", ";", "\n", "|"]) {
             let next = SimpleCommand { words: Vec::new(), is_piped: rest.starts_with('|') };
             steps.push(std::mem::replace(&mut step, next));
@@ -122,7 +125,8 @@ fn parse(command: &str) -> (Vec<SimpleCommand<'_>>, bool) {
 
 /// `None` for a word with an open quote, or with a command substitution, which a lookup must not run.
 fn word_length(text: &str) -> Option<usize> {
-    let (mut quote, mut chars) = (None, text.char_indices());
+    let mut quote = None;
+    let mut chars = text.char_indices();
     while let Some((at, c)) = chars.next() {
         match (quote, c) {
             (Some(open), _) if c == open => quote = None,
@@ -139,9 +143,11 @@ fn word_length(text: &str) -> Option<usize> {
 
 /// Fails for the first program that cannot be found or executed.
 fn check(command: &str, steps: &[SimpleCommand<'_>]) -> Result<()> {
-    let (mut setup, mut may_have_read_job) = (String::new(), false);
+    let mut setup = String::new();
+    let mut may_have_read_job = false;
     for step in steps.iter().take_while(|step| !DYNAMIC.contains(&step.program())) {
-        let (assignments, program) = (step.assignments().join(" "), step.program());
+        let assignments = step.assignments().join(" ");
+        let program = step.program();
         let used = if step.is_setup() { step.words.join(" ") } else { format!("{assignments} {program}") };
         if may_have_read_job && used.contains('$') {
             break;
@@ -166,7 +172,8 @@ fn look_up(setup: &str, program: &str) -> Option<String> {
     let output =
         Command::new("sh").args(["-c", &script]).output().ok().filter(|output| output.status.success())?;
     let mut fields = output.stdout.rsplit(|byte| *byte == 0);
-    let (found, directory) = (fields.next()?, Path::new(OsStr::from_bytes(fields.next()?)));
+    let found = fields.next()?;
+    let directory = Path::new(OsStr::from_bytes(fields.next()?));
     if found.is_empty() {
         return Some("was not found".to_owned());
     }

@@ -78,8 +78,11 @@ fn the_snapshots_take_few_round_trips() {
     let (directory, node) = node();
     node.ok(&["topic", "create", "t", "-p", "100"]);
     open(&node, "id", "first").commit().unwrap();
-    let (proxy, requests) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(AtomicUsize::new(0)));
-    let (address, target, counter) = (proxy.local_addr().unwrap().to_string(), node.addr, requests.clone());
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let requests = Arc::new(AtomicUsize::new(0));
+    let address = proxy.local_addr().unwrap().to_string();
+    let target = node.addr;
+    let counter = requests.clone();
     let relay = |mut from: TcpStream, mut to: TcpStream, count: Arc<AtomicUsize>| {
         thread::spawn(move || {
             let mut buffer = vec![0; 1 << 16];
@@ -119,7 +122,9 @@ fn a_restart_and_a_compaction_do_not_fail_the_run() {
         settled(node);
     };
     write(&node, 9000);
-    let (mut run, data, address) = (start_backup(&node, &copy), node.data.clone(), node.addr.to_string());
+    let mut run = start_backup(&node, &copy);
+    let data = node.data.clone();
+    let address = node.addr.to_string();
     crate::common::send_signal(run.0.id(), "STOP");
     node.terminate();
     let node = Node::start_at(&data, &address);
@@ -134,8 +139,9 @@ fn a_restart_and_a_compaction_do_not_fail_the_run() {
 fn repair_names_the_transaction_that_has_lost_its_abort_marker() {
     let (directory, node) = node();
     node.ok(&["topic", "create", "t"]);
-    let (mut exposed, mut hidden, _ongoing) =
-        (open(&node, "a", "exposed"), open(&node, "b", "hidden"), open(&node, "c", "open"));
+    let mut exposed = open(&node, "a", "exposed");
+    let mut hidden = open(&node, "b", "hidden");
+    let _ongoing = open(&node, "c", "open");
     let wait_for = |open: usize| {
         until("the marker is written", || {
             node.json(&["transaction", "list", "--open"])["transactions"][open].is_null()

@@ -15,7 +15,9 @@ fn with_topic(flags: &[&str], test: impl FnOnce(&Node)) {
 
 /// The values on all pages, and whether a scan reached its limit.
 fn values(node: &Node, query: &str) -> (Vec<String>, bool) {
-    let (mut values, mut cursor, mut is_limited) = (Vec::new(), String::new(), false);
+    let mut values = Vec::new();
+    let mut cursor = String::new();
+    let mut is_limited = false;
     // On a busy machine, the time limit can end a page after one record.
     for _ in 0..500 {
         let (_, body) =

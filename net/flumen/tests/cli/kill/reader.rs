@@ -49,7 +49,8 @@ impl Reading {
     }
 
     fn take(&mut self, record: &Record, ledger: &Ledger) {
-        let (partition, offset) = (record.partition.0 as usize, record.offset.0);
+        let partition = record.partition.0 as usize;
+        let offset = record.offset.0;
         let mark = ledger.mark_of(partition, record.value.as_deref().unwrap_or_default());
         let part = &mut ledger.parts()[partition];
         let wanted = match self.next[partition] {

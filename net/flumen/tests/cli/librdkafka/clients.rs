@@ -87,7 +87,8 @@ pub fn produce(
             headers = headers.insert(Header { key, value: value.as_ref() });
         }
         let mut sent = BaseRecord::with_opaque_to(topic, number).partition(partition).headers(headers);
-        (sent.key, sent.payload) = (record.key.as_ref(), record.value.as_ref());
+        sent.key = record.key.as_ref();
+        sent.payload = record.value.as_ref();
         producer.send(sent).map_err(|(error, _)| error).unwrap();
     }
     meanwhile();

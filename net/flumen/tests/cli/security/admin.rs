@@ -81,7 +81,9 @@ fn one_command_gives_a_user_a_login_its_rights_and_its_settings() {
 #[test]
 fn user_add_and_passwd_overwrite_nothing_and_lose_no_password() {
     let secured = SecuredNode::start();
-    let (node, files, app) = (&secured.node, &secured.files, secured.files.client("app"));
+    let node = &secured.node;
+    let files = &secured.files;
+    let app = secured.files.client("app");
     let given = "p$ \"é\\ ,=";
     let input = format!("\u{feff}{given}\r\n");
     assert_output(

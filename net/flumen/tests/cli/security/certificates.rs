@@ -197,7 +197,8 @@ fn a_client_folder_has_a_certificate_and_settings_that_use_it() {
 
 #[test]
 fn a_company_ca_works_with_or_without_its_key() {
-    let (scratch, company) = (Scratch::new(), Authority::generate(now()).unwrap());
+    let scratch = Scratch::new();
+    let company = Authority::generate(now()).unwrap();
     fs::write(scratch.path("company.pem"), company.key_pem() + &company.certificate_pem()).unwrap();
 
     assert_output(

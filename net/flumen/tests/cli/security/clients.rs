@@ -121,7 +121,8 @@ fn an_application_needs_only_rights_on_its_topic_and_group() {
     for topic in ["orders", "secrets"] {
         node.ok(&["topic", "create", topic, "--partitions", "1"]);
     }
-    let (topic, group) = (ResourceType::Topic, ResourceType::Group);
+    let topic = ResourceType::Topic;
+    let group = ResourceType::Group;
     add_user(
         &secured,
         &[
@@ -171,11 +172,13 @@ fn each_failure_to_connect_names_its_remedy() {
     let anonymous = list(None);
     assert!(!anonymous.status.success() && output_text(&anonymous).contains("--credentials FOLDER"));
 
-    let (wrong, other_cluster) = (profile(&secured, "PLAIN", "hunter2"), SecurityFiles::init());
+    let wrong = profile(&secured, "PLAIN", "hunter2");
+    let other_cluster = SecurityFiles::init();
     let refused = list(Some(&wrong));
     assert_fails(&refused, 77, "password");
     assert!(!output_text(&refused).contains("hunter2"));
-    let (other_admin, node_folder) = (other_cluster.admin(), secured.files.node());
+    let other_admin = other_cluster.admin();
+    let node_folder = secured.files.node();
     assert_fails(&list(Some(&other_admin)), 78, "CA");
     assert_fails(&list(Some(&node_folder)), 64, "client.toml");
 

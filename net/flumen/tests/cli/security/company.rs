@@ -131,7 +131,8 @@ fn the_settings_choose_among_a_password_a_certificate_and_both() {
     ] {
         let SecuredNode { node, files } = &SecuredNode::start_with(&words(settings));
         files.run("cert", &["--client", "app"]);
-        let (password, both) = (files.admin().join("client.toml"), files.admin().join("both.toml"));
+        let password = files.admin().join("client.toml");
+        let both = files.admin().join("both.toml");
         fs::write(
             &both,
             fs::read_to_string(&password).unwrap()
@@ -166,7 +167,8 @@ fn the_health_check_names_a_refused_login_an_expiry_and_unusable_files() {
         "{local}"
     );
     for name in ["key.pem", "peer-secret", "admin-verifiers"] {
-        let (path, saved) = (files.node().join(name), fs::read(files.node().join(name)).unwrap());
+        let path = files.node().join(name);
+        let saved = fs::read(files.node().join(name)).unwrap();
         fs::write(&path, "").unwrap();
         says(false, name);
         fs::write(&path, saved).unwrap();
@@ -178,7 +180,8 @@ fn the_health_check_names_a_refused_login_an_expiry_and_unusable_files() {
 
 #[test]
 fn a_revoked_node_loses_its_open_links() {
-    let (ca, SecuredCluster { cluster, files }) = (ClientCa::new(), &mut SecuredCluster::start(&[]));
+    let ca = ClientCa::new();
+    let SecuredCluster { cluster, files } = &mut SecuredCluster::start(&[]);
     let publish = "openssl ca -config ca.cnf -gencrl -crldays 1 -out crl.pem";
     files.run("cert", &["--host", "stolen"]);
     ca.shell(&format!("cp {0}/ca.pem .; cp {0}/ca-key.pem ca.key; {publish}", files.dir().display()));

@@ -17,7 +17,8 @@ fn list_users(secured: &SecuredNode, settings: &str) -> Output {
 
 #[test]
 fn a_token_logs_in_as_the_user_in_the_configured_claim() {
-    let (issuer, jwks) = (TestIssuer::new(1), tempfile::NamedTempFile::new().unwrap());
+    let issuer = TestIssuer::new(1);
+    let jwks = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(jwks.path(), issuer.jwks()).unwrap();
     let secured = SecuredNode::start_with(&[
         &format!("oauth_jwks={}", jwks.path().display()),
@@ -32,7 +33,8 @@ fn a_token_logs_in_as_the_user_in_the_configured_claim() {
         output
     };
     let token_of = |user: &str| {
-        let (iss, aud) = (TestIssuer::ISSUER, TestIssuer::AUDIENCE);
+        let iss = TestIssuer::ISSUER;
+        let aud = TestIssuer::AUDIENCE;
         let claims = serde_json::json!({"iss": iss, "aud": aud, "exp": 1e11, "sub": "admin", "azp": user});
         issuer.sign(r#"{"alg":"EdDSA"}"#, &claims.to_string())
     };

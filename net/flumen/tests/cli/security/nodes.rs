@@ -33,7 +33,8 @@ fn mode_of(path: &Path) -> u32 {
 
 #[test]
 fn a_wrong_or_incomplete_folder_is_refused_before_anything_is_written() {
-    let (files, scratch) = (SecurityFiles::init(), tempfile::tempdir().unwrap());
+    let files = SecurityFiles::init();
+    let scratch = tempfile::tempdir().unwrap();
     let data = scratch.path().join("data");
     let assert_refused = |settings: &[&str], expected: &str| {
         let output = refused(&data, settings);
@@ -60,7 +61,8 @@ fn a_wrong_or_incomplete_folder_is_refused_before_anything_is_written() {
 
 #[test]
 fn the_local_admin_gets_in_when_the_password_is_lost_and_no_secret_is_printed() {
-    let (files, scratch) = (SecurityFiles::init(), tempfile::tempdir().unwrap());
+    let files = SecurityFiles::init();
+    let scratch = tempfile::tempdir().unwrap();
     let read = |path: &Path| fs::read_to_string(path).unwrap();
     for name in ["peer-secret", "admin-verifiers"] {
         let path = files.node().join(name);
@@ -107,7 +109,8 @@ fn the_local_admin_gets_in_when_the_password_is_lost_and_no_secret_is_printed() 
 #[test]
 fn a_restored_backup_has_the_users_and_acls_and_like_its_source_needs_security() {
     let secured = SecuredNode::start();
-    let (backup, app) = (secured.scratch().join("backup"), secured.files.client("app"));
+    let backup = secured.scratch().join("backup");
+    let app = secured.files.client("app");
     let SecuredNode { node, files } = secured;
     let produce = |node: &Node, topic: &str| -> Output {
         crate::common::feed(node.command_as(Some(&app), &["produce", topic]), b"hello\n")

@@ -39,7 +39,8 @@ fn a_quota_without_security_applies_after_a_backup_and_after_security_is_added()
     ] {
         node.ok(&words(line));
     }
-    let (quotas, restored) = (node.ok(&["quota", "list"]), Node::start(&backup));
+    let quotas = node.ok(&["quota", "list"]);
+    let restored = Node::start(&backup);
     assert!(failures(&restored, Security::plaintext(), false) > 0);
     restored.terminate();
     let files = crate::common::security::SecurityFiles::init();

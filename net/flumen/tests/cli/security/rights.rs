@@ -61,7 +61,8 @@ fn state(node: &Node) -> Vec<String> {
 #[test]
 fn each_subcommand_works_with_exactly_its_documented_rights() {
     let SecuredCluster { cluster, files } = &SecuredCluster::start(&[]);
-    let (node, mut users) = (cluster.node(1), BTreeMap::new());
+    let node = cluster.node(1);
+    let mut users = BTreeMap::new();
     until("the cluster is healthy", || node.run(&["cluster", "check"]).status.success());
     for (_, rights) in rows() {
         for rights in rights.iter().map(|missing| without(&rights, missing)).chain([rights.clone()]) {
@@ -116,7 +117,8 @@ fn each_subcommand_works_with_exactly_its_documented_rights() {
         assert_eq!(state(node), before, "{example}");
         let output = run(&rights);
         // The cluster has no node 4.
-        let (code, text) = (if example.ends_with(" 4") { 64 } else { 0 }, output_text(&output));
+        let code = if example.ends_with(" 4") { 64 } else { 0 };
+        let text = output_text(&output);
         // The source has no ACLs to read, so its mirror follows none.
         assert!(
             output.status.code() == Some(code)

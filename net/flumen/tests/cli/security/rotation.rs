@@ -38,8 +38,9 @@ fn steps_can_be_repeated_but_not_skipped_and_cover_a_node_that_is_added_between_
 
 #[test]
 fn a_rotation_to_a_company_ca_waits_for_its_certificates_and_keeps_other_cas_and_settings() {
-    let (SecuredNode { node, files }, company, partner) =
-        (&SecuredNode::start(), SecurityFiles::init(), SecurityFiles::init());
+    let SecuredNode { node, files } = &SecuredNode::start();
+    let company = SecurityFiles::init();
+    let partner = SecurityFiles::init();
     let read = |path| fs::read_to_string(path).unwrap();
     let java = files.admin().join("java.properties");
     fs::write(&java, read(java.clone()) + "linger.ms=7").unwrap();

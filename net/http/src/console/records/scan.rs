@@ -66,10 +66,14 @@ impl<'a> Scan<'a> {
         range: Range<u64>,
         filter: &Filter<'_>,
     ) -> Result<(VecDeque<Row>, Range<u64>)> {
-        let (mut rows, mut high, mut width) = (VecDeque::new(), range.end, 1_u64);
+        let mut rows = VecDeque::new();
+        let mut high = range.end;
+        let mut width = 1_u64;
         while high > range.start && rows.len() < PAGE_RECORDS && !self.is_limited {
-            let (low, newer, bytes, records) =
-                (high.saturating_sub(width).max(range.start), rows.len(), self.bytes, self.records);
+            let low = high.saturating_sub(width).max(range.start);
+            let newer = rows.len();
+            let bytes = self.bytes;
+            let records = self.records;
             let next = self.visit(low..high, |record| {
                 if filter.matches(&record) {
                     rows.insert(newer, Row::of(number, record));
@@ -84,7 +88,8 @@ impl<'a> Scan<'a> {
                 break;
             }
             let affordable = self.bytes_max.saturating_sub(self.bytes) / (self.bytes - bytes + 1);
-            (high, width) = (low, width.saturating_mul(affordable.clamp(1, 8) as u64));
+            high = low;
+            width = width.saturating_mul(affordable.clamp(1, 8) as u64);
         }
         let low = rows.get(PAGE_RECORDS - 1).map_or(high, |oldest| oldest.offset);
         Ok((rows, low..range.end))

@@ -241,7 +241,8 @@ pub(super) fn entry(
     built_in: impl ToString,
     about: &'static str,
 ) -> ConfigEntry {
-    let (value, built_in) = (value.to_string(), built_in.to_string());
+    let value = value.to_string();
+    let built_in = built_in.to_string();
     let is_default = value == built_in;
     let mut values = vec![(name.to_owned(), source_of(Source::Default), built_in)];
     if !is_default {

@@ -34,8 +34,8 @@ pub(super) async fn group_settings<B: IoBackend>(
     context: &RequestContext<B>,
     name: &str,
 ) -> Result<Vec<ConfigEntry>> {
-    let (consumer, share) =
-        (consumer_settings_of(context, name).await?, stored_share_group(context, name).await?);
+    let consumer = consumer_settings_of(context, name).await?;
+    let share = stored_share_group(context, name).await?;
     let of_consumers = CONSUMER_SETTINGS.iter().map(|setting| {
         let own = consumer.get(setting.key).map(|value| value.to_string());
         config_entry(setting.key, own, (setting.default.to_string(), SettingType::Int), setting.about)
@@ -88,7 +88,8 @@ pub(super) async fn alter_group<B: IoBackend>(
         check_named(name)?;
         SubscriptionName::of_group(name)?;
     }
-    let (before, change) = (stored_share_group(context, name).await?, ShareChange::Settings(of_share_group));
+    let before = stored_share_group(context, name).await?;
+    let change = ShareChange::Settings(of_share_group);
     let after = before.clone().altered(&change)?;
     if after != before && !validate_only {
         alter_share_group(context, name, change).await?;
@@ -99,7 +100,8 @@ pub(super) async fn alter_group<B: IoBackend>(
     if updates.is_empty() || validate_only {
         return Ok(());
     }
-    let (view, features) = (context.view(), Feature::GroupSettings.bit());
+    let view = context.view();
+    let features = Feature::GroupSettings.bit();
     if view.is_cluster() && view.features() & features == 0 {
         context
             .router()

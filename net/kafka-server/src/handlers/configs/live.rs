@@ -21,7 +21,8 @@ pub(super) fn live_settings<B: IoBackend>(
     context: &RequestContext<B>,
     is_of_broker: bool,
 ) -> Vec<ConfigEntry> {
-    let (view, configured) = (context.view(), context.shard().configured());
+    let view = context.view();
+    let configured = context.shard().configured();
     let built_in = NodeSettings::of(Limits::production());
     let describe = |setting: &LiveSetting| {
         let setting_type = match setting.value_type {
@@ -94,7 +95,8 @@ pub(super) async fn alter_broker<B: IoBackend>(
     mut requested: ConfigChange,
 ) -> Result<()> {
     context.router().catch_up(context.shard()).await;
-    let (view, node) = (context.view(), node_of(context, &requested.name)?);
+    let view = context.view();
+    let node = node_of(context, &requested.name)?;
     let throttles = node
         .and_then(|id| view.node(id))
         .map(|node| throttles::extract(node, view.is_cluster(), &mut requested))

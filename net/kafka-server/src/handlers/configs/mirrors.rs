@@ -39,12 +39,14 @@ pub(super) fn known_version(key: &str) -> Option<u64> {
 pub(super) fn users<B: IoBackend>(context: &RequestContext<B>, known: u64) -> Result<Vec<ConfigEntry>> {
     context.access.authorize_credentials()?;
     let view = context.view();
-    let (version, mut texts) = (view.security().version(), Vec::new());
+    let version = view.security().version();
+    let mut texts = Vec::new();
     if version > known {
         texts.extend(view.security().users_and_quotas().map(SecurityChange::to_text));
         context.access.audit("read credentials for a mirror", &format!("{} users and quotas", texts.len()));
     }
-    let (key, first) = (format!("{MIRROR_USERS}{known}"), format!("{version} {}", texts.len()));
+    let key = format!("{MIRROR_USERS}{known}");
+    let first = format!("{version} {}", texts.len());
     Ok(std::iter::once(first).chain(texts).map(|value| entry(&key, value)).collect())
 }
 

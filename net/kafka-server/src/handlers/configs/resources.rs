@@ -21,7 +21,8 @@ pub(in crate::handlers) async fn list_config_resources<B: IoBackend>(
     request: ListConfigResourcesRequest,
     version: i16,
 ) -> ListConfigResourcesResponse {
-    let (response, types) = (ListConfigResourcesResponse::default(), request.resource_types);
+    let response = ListConfigResourcesResponse::default();
+    let types = request.resource_types;
     if let Err(error) = context.authorize_cluster(Api::ListConfigResources) {
         return response.with_error_code(error.code.kafka());
     }

@@ -50,7 +50,8 @@ impl<B: IoBackend> FetchRoutes<B> {
             });
             let route = topic.as_ref().map_err(|code| *code).and_then(|topic| {
                 let placed = partition(topic, one.requested.number)?;
-                let (shard, raft_group) = (context.shard_of(placed)?, placed.raft_group);
+                let shard = context.shard_of(placed)?;
+                let raft_group = placed.raft_group;
                 let part = FetchPart {
                     raft_group,
                     leader_epoch: known_epoch(one.requested.leader_epoch),

@@ -78,7 +78,8 @@ impl<B: IoBackend> PendingProduce<B> {
     fn shards(&self) -> impl Iterator<Item = (ShardId, Range<usize>)> {
         let mut end = 0;
         std::iter::from_fn(move || {
-            let (state, start) = (self.state.borrow(), end);
+            let state = self.state.borrow();
+            let start = end;
             let routes = state.routes[start..].chunk_by(|a, b| a.shard == b.shard).next()?;
             end += routes.len();
             Some((routes[0].shard, start..end))
@@ -92,8 +93,9 @@ impl<B: IoBackend> PendingProduce<B> {
     }
 
     fn propose(self: &Rc<Self>, shard: ShardId, slots: Range<usize>) {
-        let (handler, acks, received) =
-            (self.connection.context.router().handler(shard), self.acks, self.received);
+        let handler = self.connection.context.router().handler(shard);
+        let acks = self.acks;
+        let received = self.received;
         for ((raft_group, batch), slot) in slots.map(|slot| (self.take_batch(slot), slot as u64)) {
             match &handler {
                 Ok(handler) => {
@@ -105,7 +107,8 @@ impl<B: IoBackend> PendingProduce<B> {
     }
 
     fn call(self: &Rc<Self>, shard: ShardId, slots: Range<usize>) {
-        let (this, router) = (self.clone(), self.connection.context.router());
+        let this = self.clone();
+        let router = self.connection.context.router();
         let batches = slots.clone().map(|slot| self.take_batch(slot)).collect();
         let done = router.call(shard, Append { batches, acks: self.acks, received: Some(self.received) });
         drop(router.backend().spawn(async move {
@@ -139,7 +142,8 @@ impl<B: IoBackend> PendingProduce<B> {
         if self.missing.replace(self.missing.get() - 1) > 1 {
             return;
         }
-        let (connection, mut state) = (&self.connection, self.state.take());
+        let connection = &self.connection;
+        let mut state = self.state.take();
         if state.results.iter().any(|(_, parts)| parts.iter().any(|part| part.error != codes::NONE)) {
             return self.fail(state);
         }
@@ -147,8 +151,9 @@ impl<B: IoBackend> PendingProduce<B> {
             Some(slot) => {
                 let response =
                     encode_reply(self.header, &state.results, &[], self.throttle_ms, &mut state.encoded);
-                let (metrics, accepted, durable) =
-                    (connection.context.metrics(), self.accepted.get(), self.durable.get());
+                let metrics = connection.context.metrics();
+                let accepted = self.accepted.get();
+                let durable = self.durable.get();
                 connection.respond_to_produce(slot, response, durable);
                 metrics.appended(connection.context.server.backend().recent().since(self.received));
                 metrics.stage_completed(Stage::Accept, accepted.since(self.received));
@@ -164,9 +169,13 @@ impl<B: IoBackend> PendingProduce<B> {
     /// successor: the batches are already refused.
     #[cold]
     fn fail(&self, ProduceState { mut results, routes, mut encoded, .. }: ProduceState) {
-        let (connection, header, throttle_ms) = (self.connection.clone(), self.header, self.throttle_ms);
+        let connection = self.connection.clone();
+        let header = self.header;
+        let throttle_ms = self.throttle_ms;
         let context = &self.connection.context;
-        let (leaders, here, mut moving) = (context.router().leaders(), Some(context.setup.node), Vec::new());
+        let leaders = context.router().leaders();
+        let here = Some(context.setup.node);
+        let mut moving = Vec::new();
         for &Route { raft_group, topic, partition, .. } in &routes {
             let error = results[topic].1[partition].error;
             if error != codes::NONE {
@@ -185,7 +194,8 @@ impl<B: IoBackend> PendingProduce<B> {
         };
         let memory = self.memory.take();
         drop(context.server.backend().spawn(async move {
-            let (context, _memory) = (&connection.context, memory);
+            let context = &connection.context;
+            let _memory = memory;
             context.router().leaders().wait_for_successors(context.server.backend(), &moving, here).await;
             let brokers = context.brokers();
             for Route { raft_group, topic, partition, .. } in routes {

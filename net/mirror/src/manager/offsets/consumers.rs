@@ -41,14 +41,16 @@ pub(super) async fn copy<B: IoBackend>(
     selected: Selection,
     outcome: &mut GroupOutcome,
 ) -> Result<()> {
-    let (router, view) = (round.context.router()?, round.context.view()?);
+    let router = round.context.router()?;
+    let view = round.context.view()?;
     let local = router.call_coordinator(FetchOffsets { group: group.name.clone(), partitions: None }).await?;
     let by_partition = BTreeMap::from_iter(local.iter().map(|one| ((one.topic, one.partition), one)));
     let only_here =
         Vec::from_iter(local.iter().filter(|one| !selected.at_source.contains(&(one.topic, one.partition))));
     let (deleted, committed_here): (Vec<_>, Vec<_>) =
         only_here.into_iter().partition(|one| one.committed.leader_epoch == COPIED);
-    let (mut is_needed, mut is_ahead) = (false, false);
+    let mut is_needed = false;
+    let mut is_ahead = false;
     local_only::report_offsets(round, &group.name, committed_here, outcome)?;
     let is_new = |new: &Entry| match by_partition.get(&(new.topic, new.partition)) {
         Some(own) if round.is_local_commit(&view, own) => {
@@ -110,7 +112,8 @@ async fn drop_deleted<B: IoBackend>(
     deleted: impl Iterator<Item = &CommittedOffset>,
     outcome: &mut GroupOutcome,
 ) -> Result<()> {
-    let (view, mut topics) = (round.context.view()?, BTreeMap::new());
+    let view = round.context.view()?;
+    let mut topics = BTreeMap::new();
     for (one, topic) in deleted.filter_map(|one| Some((one, round.topic_by_id(&view, one.topic)?))) {
         let new = || TopicOffsets { topic: topic.id, name: topic.name.to_string(), partitions: Vec::new() };
         topics.entry(topic.id).or_insert_with(new).partitions.push(one.partition);

@@ -40,14 +40,16 @@ impl DeletedGroups {
         listed: &BTreeSet<&str>,
     ) -> Result<Vec<SourceGroup>> {
         self.scan(round, listed).await?;
-        let (names, mut confirmed) = (self.names.borrow(), self.confirmed.borrow_mut());
+        let names = self.names.borrow();
+        let mut confirmed = self.confirmed.borrow_mut();
         confirmed.retain(|name| names.contains(name) && !round.is_exhaustive);
         Ok(names.difference(&confirmed).cloned().map(listing).collect())
     }
 
     /// A failure here loses nothing, so it is only a warning.
     pub(super) async fn run<B: IoBackend>(&self, round: &Round<'_, B>, outcome: &mut Outcome) {
-        let (mirror, groups_max) = (&round.client.mirror, round.context.shard.limits().consumer_groups_max);
+        let mirror = &round.client.mirror;
+        let groups_max = round.context.shard.limits().consumer_groups_max;
         if let Err(error) = self.drop_confirmed(round).await {
             outcome
                 .warnings
@@ -85,7 +87,8 @@ impl DeletedGroups {
             .retain(|name| !listed.contains(name.as_str()) && round.client.matches_group(name));
         let is_growing = listed.len() + self.names.borrow().len() > self.local_groups.get();
         if self.is_scan_due.get() || is_growing || round.scans_local_groups() {
-            let (local, mut names) = (router.call_coordinator(ListGroups).await?, BTreeSet::new());
+            let local = router.call_coordinator(ListGroups).await?;
+            let mut names = BTreeSet::new();
             self.local_groups.set(local.len());
             // A group that has had members here has a protocol type.
             for one in
@@ -155,7 +158,8 @@ fn listing(name: String) -> SourceGroup {
 
 /// Whether a group has offsets, and this mirror has copied them all.
 async fn has_only_copies<B: IoBackend>(round: &Round<'_, B>, group: &str) -> Result<bool> {
-    let (router, view) = (round.context.router()?, round.context.view()?);
+    let router = round.context.router()?;
+    let view = round.context.view()?;
     let offsets = router.call_coordinator(FetchOffsets { group: group.to_owned(), partitions: None }).await?;
     Ok(!offsets.is_empty()
         && offsets

@@ -62,21 +62,25 @@ impl FinishedJobSync {
         queue: &Topic,
         partitions: &[&Partition],
     ) -> Result<BTreeMap<RaftGroupId, Totals>> {
-        let (is_ordered, mut unstored) = (queue.settings.names_key_order(), BTreeMap::<_, Unstored>::new());
+        let is_ordered = queue.settings.names_key_order();
+        let mut unstored = BTreeMap::<_, Unstored>::new();
         let id = queue.active_link().map(|link| link.source_topic).unwrap_or_default();
         // The first request is only for the total, which is all that an idle queue needs.
-        let (mut totals, mut pending) =
-            (BTreeMap::new(), Vec::from_iter(partitions.iter().map(|one| (*one, Offset(0)))));
+        let mut totals = BTreeMap::new();
+        let mut pending = Vec::from_iter(partitions.iter().map(|one| (*one, Offset(0))));
         for _ in 0..=if round.is_exhaustive || is_ordered { PAGES_MAX.1 } else { PAGES_MAX.0 } {
             let keys = Vec::from_iter(
                 pending.iter().map(|(one, before)| format!("{MIRROR_FINISHED}{id}.{}.{before}", one.number)),
             );
-            let (names, mut next, mut result) = ([queue.name.as_str()], Vec::new(), Ok(()));
+            let names = [queue.name.as_str()];
+            let mut next = Vec::new();
+            let mut result = Ok(());
             let requests = Vec::from_iter(
                 keys.iter().map(|key| DescribeConfigs(ResourceKind::Topic, &names, Some(key))),
             );
             let handle = async |at: usize, response| {
-                let ((partition, before), (error, entries)) = (pending[at], only(response));
+                let (partition, before) = pending[at];
+                let (error, entries) = only(response);
                 let step = async {
                     check_code(error, "DescribeConfigs on the topic")?;
                     let Some(entry) = entries.iter().find(|entry| entry.key == keys[at]) else {
@@ -116,7 +120,8 @@ impl FinishedJobSync {
         before: Offset,
         unstored: Option<&mut Unstored>,
     ) -> Result<Option<(Totals, Option<Offset>)>> {
-        let (context, source) = (round.context, page.total);
+        let context = round.context;
+        let source = page.total;
         let known =
             self.0.borrow().get(&raft_group).copied().filter(|_| !round.is_exhaustive).unwrap_or_default();
         if before == Offset(0) {
@@ -168,7 +173,8 @@ async fn store<B: IoBackend>(
     raft_group: RaftGroupId,
     page: FinishedPage,
 ) -> Result<(u64, u64)> {
-    let (context, request) = (round.context, StoreFinishedJobs { raft_group, page });
+    let context = round.context;
+    let request = StoreFinishedJobs { raft_group, page };
     context.router()?.call_known_leader(&context.view()?, raft_group, request, LEADER_TIMEOUT).await
 }
 

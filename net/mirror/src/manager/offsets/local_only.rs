@@ -20,8 +20,8 @@ impl LocalOnlyGroups {
         let reported = BTreeSet::from_iter(outcome.groups.iter().map(|group| group.status.name.clone()));
         let is_relevant = |name: &str| round.client.matches_group(name) && !reported.contains(name);
         if round.scans_local_groups() {
-            let (local, mut found) =
-                (round.context.router()?.call_coordinator(ListGroups).await?, Vec::new());
+            let local = round.context.router()?.call_coordinator(ListGroups).await?;
+            let mut found = Vec::new();
             for one in local.iter().filter(|one| is_relevant(&one.group)) {
                 found.push(match *one.protocol_type == *SHARE {
                     true => of_share_group(round, &one.group).await?,
@@ -42,7 +42,8 @@ impl LocalOnlyGroups {
 async fn of_share_group<B: IoBackend>(round: &Round<'_, B>, name: &str) -> Result<GroupOutcome> {
     let request = DescribeShareGroups { groups: vec![name.to_owned()] };
     let described = round.context.router()?.call_coordinator(request).await?;
-    let (view, mut outcome) = (round.context.view()?, GroupOutcome::new(name, GroupKind::Share));
+    let view = round.context.view()?;
+    let mut outcome = GroupOutcome::new(name, GroupKind::Share);
     let mut topics = described.iter().flatten().flat_map(|group| &group.stored.topics);
     if topics.any(|topic| round.topic_by_id(&view, *topic).is_some()) {
         outcome.set(GroupState::Deleted);

@@ -73,7 +73,10 @@ impl QueueSync {
         starts: &Bounds,
         outcome: &mut GroupOutcome,
     ) -> Result<()> {
-        let (name, mut all, mut jobs, mut skipped) = (topic.name.as_str(), Vec::new(), 0, 0);
+        let name = topic.name.as_str();
+        let mut all = Vec::new();
+        let mut jobs = 0;
+        let mut skipped = 0;
         // With a problem, the source may have given these offsets to other jobs.
         let has_jobs = |one: &&Partition| {
             round.reports[&one.raft_group].as_ref().is_ok_and(|report| {
@@ -163,7 +166,8 @@ async fn mark_redriven<B: IoBackend>(
 ) -> Result<()> {
     let name_of = |id: uuid::Uuid| format!("{REDRIVE_GROUP_PREFIX}{}", id.simple());
     // A source that was a standby has kept such dead letters too.
-    let (theirs, mut marks) = (topic.active_link().map(|link| name_of(link.source_topic)), BTreeMap::new());
+    let theirs = topic.active_link().map(|link| name_of(link.source_topic));
+    let mut marks = BTreeMap::new();
     for (broker, groups) in listed {
         let groups =
             Vec::from_iter(groups.iter().filter(|group| Some(&group.name) == theirs.as_ref()).cloned());

@@ -102,7 +102,8 @@ impl Selection {
             outcome.unsettled.insert(topic.name.to_string());
         }
         self.offsets.extend(report.map(|report| {
-            let (offset, metadata) = (offset.min(report.end), metadata.into());
+            let offset = offset.min(report.end);
+            let metadata = metadata.into();
             (
                 partition.raft_group,
                 Entry {

@@ -182,13 +182,12 @@ async fn apply<B: IoBackend>(
     if changes.is_empty() && !new.is_share {
         return Ok(new);
     }
-    let (router, name) = (round.context.router()?, group.name.clone());
+    let router = round.context.router()?;
+    let name = group.name.clone();
     if new.is_share || old.is_share {
         let described = router.call_coordinator(DescribeShareGroups { groups: vec![name.clone()] }).await?;
-        let (stored, change) = (
-            described.into_iter().flatten().next().map(|local| local.stored).unwrap_or_default(),
-            ShareChange::Settings(changes),
-        );
+        let stored = described.into_iter().flatten().next().map(|local| local.stored).unwrap_or_default();
+        let change = ShareChange::Settings(changes);
         let altered = stored.clone().altered(&change)?;
         if altered != stored {
             router.call_coordinator(AlterShareGroup { group: name, change }).await?;

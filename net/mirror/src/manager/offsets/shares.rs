@@ -20,10 +20,13 @@ pub(super) async fn copy<B: IoBackend>(
 ) -> Result<()> {
     let count = |raft_groups| CountShared { share: group.into(), raft_groups };
     let local = status::call_leaders(round.context, Vec::from_iter(offsets.keys().copied()), count).await?;
-    let (mut starts, mut is_needed, mut is_ahead, mut unfinished) = (BTreeMap::new(), false, false, 0);
+    let mut starts = BTreeMap::new();
+    let mut is_needed = false;
+    let mut is_ahead = false;
+    let mut unfinished = 0;
     for (raft_group, local) in local {
-        let (local, log_start) =
-            (local?, round.reports[&raft_group].as_ref().map_or(Offset(0), |report| report.log_start));
+        let local = local?;
+        let log_start = round.reports[&raft_group].as_ref().map_or(Offset(0), |report| report.log_start);
         let start = offsets[&raft_group].offset.max(log_start);
         is_needed |= local.is_none();
         match local {

@@ -48,7 +48,8 @@ impl<B: IoBackend> Planner<'_, B> {
         let local = async { self.context.router()?.call_coordinator(ListGroups).await }.await;
         self.note(local.clone().map(drop));
         let local = BTreeMap::from_iter(local.into_iter().flatten().map(|one| (one.group.clone(), one)));
-        let (mut groups, groups_max) = (local.len(), self.context.shard.limits().consumer_groups_max);
+        let mut groups = local.len();
+        let groups_max = self.context.shard.limits().consumer_groups_max;
         for broker in self.client.source.brokers() {
             let added = Box::pin(self.check_coordinator(source, broker, &local)).await;
             groups += added.as_ref().unwrap_or(&0);
@@ -71,7 +72,8 @@ impl<B: IoBackend> Planner<'_, B> {
         broker: i32,
         local: &BTreeMap<Box<str>, GroupListing>,
     ) -> Result<usize> {
-        let (client, mut added) = (self.client, 0);
+        let client = self.client;
+        let mut added = 0;
         let groups = Vec::from_iter(
             client.groups(broker).await?.into_iter().filter(|group| client.matches_group(&group.name)),
         );

@@ -29,7 +29,8 @@ pub(super) async fn by_digest<B: IoBackend>(
     context: &Context<B>,
     all: impl Iterator<Item = SecurityChange>,
 ) -> Entries {
-    let (mut pacer, mut entries) = (ScanPacer::new(context.backend()), Entries::new());
+    let mut pacer = ScanPacer::new(context.backend());
+    let mut entries = Entries::new();
     for entry in all {
         entries.insert(digest(&entry), entry);
         pacer.pause().await;
@@ -140,8 +141,9 @@ pub(super) async fn apply<B: IoBackend>(manager: &Manager<B>, changes: Vec<Secur
 
 /// Drops the digests that no entry has, so that an operator's later entry of the same content is not the mirror's.
 pub(super) async fn forget_others<B: IoBackend>(manager: &Manager<B>) -> Result<()> {
-    let (context, view, created) =
-        (&manager.context, manager.context.view()?, manager.mirror()?.created_entries);
+    let context = &manager.context;
+    let view = manager.context.view()?;
+    let created = manager.mirror()?.created_entries;
     if created.is_empty() {
         return Ok(());
     }

@@ -17,10 +17,12 @@ pub(super) async fn follow<B: IoBackend>(
     client: &SourceClient<B>,
     report: &mut Report,
 ) -> Result<()> {
-    let (context, all) = (&manager.context, acls::list(client).await?);
-    let (view, created) = (context.view()?, manager.mirror()?.created_entries);
-    let (promoted, mut listed) =
-        (PromotedRights::of(&view, manager.id), BTreeSet::from_iter(all.iter().cloned()));
+    let context = &manager.context;
+    let all = acls::list(client).await?;
+    let view = context.view()?;
+    let created = manager.mirror()?.created_entries;
+    let promoted = PromotedRights::of(&view, manager.id);
+    let mut listed = BTreeSet::from_iter(all.iter().cloned());
     let local =
         Vec::from_iter(view.security().acls(&AclFilter::default()).filter(|acl| !promoted.contains(acl)));
     for acl in view.security().acls(&AclFilter::default()) {
@@ -31,8 +33,8 @@ pub(super) async fn follow<B: IoBackend>(
         }
     }
     let added = async {
-        let (scope, mut pacer) =
-            (acls::Scope::read(context, client).await?, ScanPacer::new(context.backend()));
+        let scope = acls::Scope::read(context, client).await?;
+        let mut pacer = ScanPacer::new(context.backend());
         for &acl in &local {
             let is_at_source = listed.contains(acl);
             let is_relevant = scope.contains(acl) || is_at_source && scope.needs(acl);

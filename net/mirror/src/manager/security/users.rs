@@ -51,16 +51,16 @@ impl UserSync {
         client: &SourceClient<B>,
         report: &mut Report,
     ) -> Result<()> {
-        let (context, known) = (&manager.context, self.latest.borrow().0);
+        let context = &manager.context;
+        let known = self.latest.borrow().0;
         if let Some(newer) = read(client, known).await? {
             self.latest.replace(newer);
         }
         let listed = self.latest.borrow().1.clone();
-        let (view, created) = (context.view()?, manager.mirror()?.created_entries);
-        let (source, local) = (
-            by_digest(context, listed.into_iter()).await,
-            by_digest(context, view.security().users_and_quotas()).await,
-        );
+        let view = context.view()?;
+        let created = manager.mirror()?.created_entries;
+        let source = by_digest(context, listed.into_iter()).await;
+        let local = by_digest(context, view.security().users_and_quotas()).await;
         for (digest, entry) in &local {
             if !is_followed(&view, *digest, |options| options.follows_users) {
                 report.add_local(*digest, source.contains_key(digest), || name_of(entry).unwrap_or_default());
@@ -72,7 +72,8 @@ impl UserSync {
                 .filter(|(digest, _)| !source.contains_key(digest))
                 .filter_map(|(digest, entry)| Some((name_of(entry)?, (digest, entry)))),
         );
-        let (mut changes, mut digests) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut digests = Vec::new();
         for (digest, entry) in source.iter().filter(|(digest, _)| !local.contains_key(digest)) {
             let name = name_of(entry).unwrap_or_default();
             let inherits_rights = matches!(entry, SecurityChange::AlterUser { name, .. }

@@ -48,8 +48,9 @@ fn checksum(record: &Record<'_>) -> u32 {
 }
 
 fn checksums(runs: &[Bytes], aborted: Vec<(ProducerId, i64)>) -> Result<Checksums> {
-    let (mut aborted, mut all, mut scratch) =
-        (AbortedProducers::new(aborted), Checksums::default(), Vec::new());
+    let mut aborted = AbortedProducers::new(aborted);
+    let mut all = Checksums::default();
+    let mut scratch = Vec::new();
     for mut rest in runs.iter().map(|run| &run[..]) {
         while let Some(batch) = next_batch(rest)?.filter(|_| all.records.len() < RECORDS_PER_FETCH_MAX) {
             batch.check_crc()?;
@@ -58,7 +59,8 @@ fn checksums(runs: &[Bytes], aborted: Vec<(ProducerId, i64)>) -> Result<Checksum
                     record.map(|record| all.records.insert(record.offset, checksum(&record)))?;
                 }
             }
-            (all.next, rest) = (batch.next_offset(), &rest[batch.total_bytes()..]);
+            all.next = batch.next_offset();
+            rest = &rest[batch.total_bytes()..];
         }
     }
     Ok(all)
@@ -85,8 +87,8 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         number: u32,
     ) -> Option<Self> {
         let source = view.source_of(topic)?;
-        let (own, source_partition) =
-            (topic.partitions.get(number as usize)?, *source.partitions.get(number as usize)?);
+        let own = topic.partitions.get(number as usize)?;
+        let source_partition = *source.partitions.get(number as usize)?;
         Some(PartitionPair {
             context,
             client,
@@ -112,8 +114,8 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
 
     /// Compares the first records of a range. Returns where to continue, their number, and the first difference.
     pub(super) async fn compare(&self, range: Range<Offset>) -> Result<(Offset, u64, Option<String>)> {
-        let ((their_start, theirs), (own_start, own)) =
-            (self.read_source(&range).await?, self.read_local(&range).await?);
+        let (their_start, theirs) = self.read_source(&range).await?;
+        let (own_start, own) = self.read_local(&range).await?;
         // Retention on either side may overtake the comparison.
         let start = range.start.max(their_start).max(own_start);
         let next = theirs.next.min(own.next).min(range.end).max(start);
@@ -151,7 +153,8 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
             }
         }
         check_code(part.error, "Read on the topic")?;
-        let (start, is_empty) = (offset_of(part.log_start)?, records.is_empty());
+        let start = offset_of(part.log_start)?;
+        let is_empty = records.is_empty();
         let found = self.context.backend().compute(move || checksums(&[records], part.aborted)).await?;
         match found.next > range.start {
             true => Ok((start, found)),
@@ -165,7 +168,8 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
     }
 
     async fn read_local(&self, range: &Range<Offset>) -> Result<(Offset, Checksums)> {
-        let (router, raft_group) = (self.context.router()?, self.raft_group);
+        let router = self.context.router()?;
+        let raft_group = self.raft_group;
         let unavailable = || {
             Error::new(
                 Code::NotReady,

@@ -19,7 +19,8 @@ pub(crate) async fn hold_records<B: IoBackend>(
     context: &RequestContext<B>,
     request: &HoldRecordsRequest,
 ) -> HoldRecordsReply {
-    let (view, backend) = (context.shard.view(), context.shard.backend());
+    let view = context.shard.view();
+    let backend = context.shard.backend();
     let shards = view.nodes().iter().flat_map(|node| (0..node.shards).map(|shard| (node.id, ShardId(shard))));
     let mut by_shard: BTreeMap<ShardAddress, Vec<_>> = shards.map(|shard| (shard, Vec::new())).collect();
     for slice in request.partitions.chunks(SLICE) {

@@ -23,7 +23,8 @@ impl<B: IoBackend> Connection<B> {
         take_copy(&self.context, &self.backup_copy)?;
         let taken = self.take_snapshots(request).await;
         self.backup_copy.set(Some(Default::default()));
-        let (mut snapshots, mut whole) = (taken?, BytesMut::new());
+        let mut snapshots = taken?;
+        let mut whole = BytesMut::new();
         snapshots.resize(request.raft_groups.len(), Bytes::new());
         Snapshots { snapshots }.put(&mut whole);
         chunk_at(&self.context, &self.backup_copy, (whole.freeze(), Offset(0)), 0)
@@ -56,14 +57,15 @@ impl<B: IoBackend> Connection<B> {
         snapshots: &mut Vec<Bytes>,
     ) -> Result<()> {
         let read = |&group: &RaftGroupId| {
-            let (this, request) =
-                (self.clone(), CopyRequest { group, from: None, to: Offset(0), position: 0 });
+            let this = self.clone();
+            let request = CopyRequest { group, from: None, to: Offset(0), position: 0 };
             self.context
                 .shard
                 .backend()
                 .spawn(async move { new_copy(&this.context, &request).await.unwrap_or_default().0 })
         };
-        let (mut bytes, runs) = (0, raft_groups.chunk_by(|one, next| !one.is_state() && !next.is_state()));
+        let mut bytes = 0;
+        let runs = raft_groups.chunk_by(|one, next| !one.is_state() && !next.is_state());
         for concurrent in runs.flat_map(|run| run.chunks(CONCURRENCY)) {
             for task in concurrent.iter().map(read).collect::<Vec<_>>() {
                 let snapshot = task.await;

@@ -24,8 +24,9 @@ async fn call<B: IoBackend, T: 'static, R: Request<Response = Vec<Result<T>>>>(
     topics: &[&Topic],
     request: impl Fn(Vec<RaftGroupId>) -> R,
 ) -> BTreeMap<RaftGroupId, Result<T>> {
-    let (backend, mut by_leader, mut responses) =
-        (context.shard.backend(), BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    let backend = context.shard.backend();
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+    let mut responses = BTreeMap::new();
     for partition in topics.iter().flat_map(|topic| &topic.partitions) {
         let own = if context.router.is_alone() {
             partition.replicas[0].place()

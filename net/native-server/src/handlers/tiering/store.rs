@@ -74,7 +74,8 @@ pub(super) async fn set<B: IoBackend>(
 /// Has the leaders verify the store, so that the status in the response shows a loss. A large store takes longer.
 async fn update_status<B: IoBackend>(context: &RequestContext<B>) {
     let backend = context.shard.backend();
-    let (number, until) = (backend.entropy(), backend.now().plus(STATUS_TIMEOUT));
+    let number = backend.entropy();
+    let until = backend.now().plus(STATUS_TIMEOUT);
     while backend.now() < until {
         // The first pause lets them apply the new URL.
         backend.sleep(POLL_INTERVAL).await;
@@ -105,10 +106,13 @@ async fn check_contents<B: IoBackend>(
     url: &str,
     lacks_marker: bool,
 ) -> Result<()> {
-    let (backend, task) = (context.shard.backend(), Task::Compare(url.to_owned()));
-    let (number, began) = (backend.entropy(), backend.now());
+    let backend = context.shard.backend();
+    let task = Task::Compare(url.to_owned());
+    let number = backend.entropy();
+    let began = backend.now();
     let results = loop {
-        let (results, took) = (leaders::run(context, number, &task, &[]).await?, backend.now().since(began));
+        let results = leaders::run(context, number, &task, &[]).await?;
+        let took = backend.now().since(began);
         let limit = |one: &PartitionResult| {
             if one.result.problem.is_some() { LEADER_TIMEOUT } else { COMPARE_TIMEOUT }
         };
@@ -176,7 +180,8 @@ pub(super) async fn detach<B: IoBackend>(context: &RequestContext<B>) -> Result<
 pub(super) async fn attach<B: IoBackend>(context: &RequestContext<B>, accepts_loss: bool) -> Result<()> {
     context.access.audit("attach object store", if accepts_loss { "accepting loss" } else { "" });
     let backend = context.shard.backend();
-    let (tag, until) = (backend.entropy() as u32 | 1, backend.now().plus(CLAIM_TIMEOUT));
+    let tag = backend.entropy() as u32 | 1;
+    let until = backend.now().plus(CLAIM_TIMEOUT);
     let change = |old: &StoreClaim| match old.state {
         _ if accepts_loss && !old.lineage.has(tag) => old.taking_over(tag),
         state if state.is_copy() => old.in_state(ClaimState::Starting),

@@ -35,7 +35,8 @@ fn a_topic_gets_the_requested_replicas_and_metadata_lists_them() {
 fn topics_are_created_grown_and_deleted_at_any_broker_which_sees_the_change_immediately() {
     on_three(8, |three| async move {
         for id in 1..=3 {
-            let (client, named) = (three.client(id).await, format!("at_{id}"));
+            let client = three.client(id).await;
+            let named = format!("at_{id}");
             assert_eq!(three.create(id, topic(&named, 2, -1, &[])).await, (0, String::new()));
             let is_led = async || three.metadata(id, &[&named]).await.unwrap().is_led();
             assert!(is_led().await && client.partitions(&named).await == 2);

@@ -30,7 +30,8 @@ async fn connections_that_sent(three: &Three, node: i32, bytes: &[u8]) -> Vec<Ka
 
 /// How long a request with so many batches of 50 KB takes; with none it has one small batch.
 async fn time_to_append(three: &Three, node: i32, batches: usize) -> Duration {
-    let (client, began) = (three.client(node).await, three.backend.now());
+    let client = three.client(node).await;
+    let began = three.backend.now();
     if batches == 0 {
         assert_eq!(append(&client, "orders", batch(&["v"])).await, 0);
     } else {

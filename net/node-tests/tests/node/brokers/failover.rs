@@ -13,9 +13,12 @@ fn writes_continue_after_a_failover_and_every_record_is_read_once_and_in_order()
             three.make(topic("orders", 1, 3, &[])).await;
             let producer = Rc::new(Producer::new(&three, three.controller().await, "orders").await);
             let reader = Rc::new(Reader::new("orders"));
-            let (writer, at) = (producer.clone(), three.clone());
+            let writer = producer.clone();
+            let at = three.clone();
             let writing = three.backend.spawn(async move { writer.run(&at).await });
-            let (writer, at, observer) = (producer.clone(), three.clone(), reader.clone());
+            let writer = producer.clone();
+            let at = three.clone();
+            let observer = reader.clone();
             let has_all = move |read| writer.ends.get() && read == writer.acked.get();
             let reading = three.backend.spawn(async move { observer.run(&at, has_all).await });
             for _ in 0..3 {

@@ -255,7 +255,8 @@ impl Three {
 
     /// Creates a topic, and waits until all nodes know it and its leaders.
     pub async fn make(&self, topic: CreatableTopic) {
-        let (name, partitions) = (topic.name.to_string(), topic.num_partitions as usize);
+        let name = topic.name.to_string();
+        let partitions = topic.num_partitions as usize;
         let created = self.create(self.controller().await, topic).await;
         assert_eq!(created, (0, String::new()));
         for id in self.alive() {

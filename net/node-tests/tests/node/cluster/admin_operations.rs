@@ -21,10 +21,8 @@ impl Nodes {
     /// Sends a native request to one node; `None` if it does not respond.
     pub async fn native<R: Request>(&self, node: usize, asked: &R) -> Option<Result<R::Reply>> {
         let response = async {
-            let (raw, mut opening) = (
-                RawClient::connect_to(&self.backend, self.machine(node).address(NATIVE)).await.ok()?,
-                BytesMut::new(),
-            );
+            let raw = RawClient::connect_to(&self.backend, self.machine(node).address(NATIVE)).await.ok()?;
+            let mut opening = BytesMut::new();
             encode_opening(0, &HelloRequest::following(RECOVERY_CLIENT_ID, None), &mut opening).unwrap();
             encode_request(1, asked, &mut opening).unwrap();
             raw.send(opening).await.ok()?;
@@ -83,8 +81,8 @@ impl Nodes {
 
     /// Sets a live setting for the cluster, or for the node with an index.
     pub async fn configure(&self, node: Option<usize>, key: &str, value: &str) -> Result<()> {
-        let (node, set) =
-            (node.map(|node| NodeId(node as u32 + 1)), vec![(key.to_owned(), value.to_owned())]);
+        let node = node.map(|node| NodeId(node as u32 + 1));
+        let set = vec![(key.to_owned(), value.to_owned())];
         self.call_with_retry(&ChangeSettingsRequest { node, set, unset: Vec::new() }).await.map(drop)
     }
 
@@ -101,8 +99,8 @@ impl Nodes {
 
     /// The nodes that lead a partition of the topic, the controller or the coordinator.
     pub async fn leading(&self, topic: &str) -> Vec<usize> {
-        let (partitions, (controller, coordinator)) =
-            (self.partition_leaders(topic).await, self.leaders().await);
+        let partitions = self.partition_leaders(topic).await;
+        let (controller, coordinator) = self.leaders().await;
         let all = partitions.into_iter().map(|(node, _)| node).chain(controller).chain(coordinator);
         BTreeSet::from_iter(all).into_iter().collect()
     }
@@ -139,7 +137,8 @@ impl Nodes {
             let records =
                 self.call((Api::Fetch, 11), &fetch(topic, 0, next), part).await.records.unwrap_or_default();
             let Some(last) = Batches::new(&records).last() else { return count };
-            (next, count) = (last.next_offset().0 as i64, count + Batches::new(&records).count());
+            next = last.next_offset().0 as i64;
+            count = count + Batches::new(&records).count();
         }
     }
 }

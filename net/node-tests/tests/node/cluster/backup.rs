@@ -63,8 +63,9 @@ impl BackupSource for Cluster {
 /// Runs a backup until the power is cut, at a given write or right after the end. Returns the end offset of
 /// the first topic on that disk.
 async fn back_up_until(nodes: &Rc<Nodes>, changes: u64) -> u64 {
-    let (machine, config, mut original) =
-        (nodes.machine(SPARE).clone(), nodes.config(SPARE), Cluster(nodes.clone()));
+    let machine = nodes.machine(SPARE).clone();
+    let config = nodes.config(SPARE);
+    let mut original = Cluster(nodes.clone());
     let process = machine.start(|_| {
         vec![move |backend: MemBackend| async move {
             back_up(&backend, &config, &mut original).await.unwrap();
@@ -75,7 +76,8 @@ async fn back_up_until(nodes: &Rc<Nodes>, changes: u64) -> u64 {
     });
     process.ended().await;
     nodes.machine(SPARE).cut_power();
-    let (config, end) = (nodes.config(SPARE), Rc::new(Cell::new(0)));
+    let config = nodes.config(SPARE);
+    let end = Rc::new(Cell::new(0));
     let found = end.clone();
     let check = move |backend: MemBackend| async move {
         let report = check_directory(&backend, &config.data, &config.limits).await.unwrap();

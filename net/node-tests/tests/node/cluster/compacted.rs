@@ -140,7 +140,8 @@ impl Table {
     /// Everything that the leader serves.
     async fn consume(&self) -> Vec<Change> {
         let first = self.history.borrow().keys().next().copied().unwrap_or(0);
-        let (mut next, mut changes) = (first as i64, Vec::new());
+        let mut next = first as i64;
+        let mut changes = Vec::new();
         loop {
             let served = |mut response: FetchResponse| {
                 response.responses.pop()?.partitions.pop().filter(|part| part.error_code == codes::NONE)
@@ -164,7 +165,8 @@ impl Table {
 
     /// Reads the partition from a machine on which nothing runs.
     async fn stored(&self, machine: usize) -> Stored {
-        let (config, stored) = (self.nodes.config(machine), Rc::new(RefCell::new(Stored::default())));
+        let config = self.nodes.config(machine);
+        let stored = Rc::new(RefCell::new(Stored::default()));
         let found = stored.clone();
         let read = move |backend: MemBackend| async move {
             let (superblock, _) = Superblock::read(&backend, &config.data).await.unwrap().unwrap();
@@ -172,8 +174,11 @@ impl Table {
                 let spec = shard_spec(&config.data, &superblock, shard, &config.limits);
                 let logs = inspect(&backend, spec).await.unwrap().raft_groups;
                 let Some(log) = logs.iter().find(|log| !log.raft_group().is_state()) else { continue };
-                let (mut next, end, mut changes) = (log.log_start(), log.high_watermark(), Vec::new());
-                let (segments, budget) = (log.segments().unwrap(), ReadBudget::new(1 << 20, 1 << 18));
+                let mut next = log.log_start();
+                let end = log.high_watermark();
+                let mut changes = Vec::new();
+                let segments = log.segments().unwrap();
+                let budget = ReadBudget::new(1 << 20, 1 << 18);
                 while next < end && !log.has_holes() {
                     let batches =
                         segments.read(&backend, &budget, next, end, 1 << 20).await.unwrap().concat();

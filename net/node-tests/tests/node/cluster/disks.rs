@@ -34,7 +34,8 @@ impl Nodes {
     /// Reads a whole partition from its leader. Returns the leader and the values.
     async fn read(&self, topic: &str, partition: usize) -> (usize, Vec<String>) {
         let until = self.backend.now().plus(REBUILT_AFTER);
-        let (mut next, mut values) = (0, Vec::new());
+        let mut next = 0;
+        let mut values = Vec::new();
         loop {
             assert!(self.backend.now() < until, "no node serves {topic}/{partition}");
             for node in (0..3).filter(|node| self.runs(*node)) {
@@ -135,8 +136,8 @@ fn a_new_disk_waits_for_a_quorum_and_does_not_bootstrap() {
     each(2, |nodes| async move {
         nodes.create("orders", 2, -1).await;
         nodes.produce("orders", 0, "kept").await;
-        let (lost, offline) =
-            (nodes.backend.entropy() as usize % 3, nodes.backend.entropy() as usize % 2 + 1);
+        let lost = nodes.backend.entropy() as usize % 3;
+        let offline = nodes.backend.entropy() as usize % 2 + 1;
         let offline = (lost + offline) % 3;
         nodes.kill(offline);
         nodes.lose_disk(lost);

@@ -82,7 +82,8 @@ impl Nodes {
     }
 
     async fn drive_on(&self, node: usize, command: Command) -> Result<()> {
-        let (limits, result) = (self.config(0).limits, Arc::new(OnceLock::new()));
+        let limits = self.config(0).limits;
+        let result = Arc::new(OnceLock::new());
         let shared = result.clone();
         let main = move |backend| async move {
             let drive = (&paths("/data /more"), 1);

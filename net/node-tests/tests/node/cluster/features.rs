@@ -200,7 +200,8 @@ fn a_feature_is_finalized_only_when_all_nodes_support_it_and_then_excludes_older
         let controller = nodes.leaders().await.0.unwrap();
         let third = (controller + 1 + (nodes.backend.entropy() % 2) as usize) % 3;
         let who = async |node: usize| nodes.identity_of(node).await;
-        let (there, today) = (who(controller).await, who(third).await);
+        let there = who(controller).await;
+        let today = who(third).await;
         assert_eq!((today.features_needed, today.features_known & QUEUES), (MOVES, QUEUES));
         let address = nodes.machine(controller).address(PEERS);
         let place = Member { directory: there.directory, is_replacement: false, addresses: vec![address] };
@@ -252,7 +253,8 @@ fn security_is_initialized_only_when_all_nodes_support_it() {
         nodes.grow_from_used_directory().await;
         let controller = nodes.leaders().await.0.unwrap();
         let third = (controller + 1) % 3;
-        let (there, today) = (nodes.identity_of(controller).await, nodes.identity_of(third).await);
+        let there = nodes.identity_of(controller).await;
+        let today = nodes.identity_of(third).await;
         let addresses = vec![nodes.machine(controller).address(PEERS)];
         let place =
             (there.node.unwrap(), Member { directory: there.directory, is_replacement: false, addresses });
@@ -299,8 +301,11 @@ fn security_is_initialized_only_when_all_nodes_support_it() {
 fn the_error_for_a_request_that_is_too_new_names_the_node_to_upgrade() {
     each_unstarted(1, |nodes| async move {
         let router = || Router::new(nodes.backend.clone(), 0, 1, |_, _| false);
-        let (caller, older, at) = (router(), router(), (NodeId(2), CONTROLLER));
-        let (sent, request) = (Rc::new(RefCell::new(Vec::new())), SecurityChange::SetMode(SecurityMode::Off));
+        let caller = router();
+        let older = router();
+        let at = (NodeId(2), CONTROLLER);
+        let sent = Rc::new(RefCell::new(Vec::new()));
+        let request = SecurityChange::SetMode(SecurityMode::Off);
         let frame = sent.clone();
         caller.connect_nodes(NodeId(1), move |_, slices| {
             frame.replace(slices.concat());

@@ -12,7 +12,8 @@ fn the_first_refusal_names_the_successor() {
     each(6, |nodes| async move {
         nodes.create("t", 1, 3).await;
         nodes.backend.sleep(ms(2_000)).await;
-        let (leader, operator) = (nodes.partition_leaders("t").await[0].0, nodes.clone());
+        let leader = nodes.partition_leaders("t").await[0].0;
+        let operator = nodes.clone();
         let client = nodes.connect(leader).await;
         let moved =
             nodes.backend.spawn(async move { operator.configure(Some(leader), "maintenance", "true").await });

@@ -136,7 +136,8 @@ impl Nodes {
             bytes_max: 1 << 16,
             wait_ms: 500,
         };
-        let ((leader, mut taken), mut values) = (self.begin_work(&take).await, Vec::new());
+        let (leader, mut taken) = self.begin_work(&take).await;
+        let mut values = Vec::new();
         while !taken.lent.is_empty() {
             let is_acquired =
                 |offset: u64| taken.lent.iter().any(|run| (run.first.0..run.end.0).contains(&offset));

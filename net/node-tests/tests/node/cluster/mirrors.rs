@@ -41,7 +41,8 @@ fn with_kafka<F: Future<Output = ()> + 'static>(script: impl Fn(Sites) -> F + Co
             committed: -1,
             ..Kafka::default()
         }));
-        let (shared, address) = (kafka.clone(), nodes.machine(SOURCE).address(kafka::PORT));
+        let shared = kafka.clone();
+        let address = nodes.machine(SOURCE).address(kafka::PORT);
         nodes.machine(SOURCE).start(|_| vec![move |backend| kafka::listen(backend, address, shared)]);
         script(Sites { nodes, kafka }).await;
     });
@@ -52,7 +53,8 @@ fn name() -> String {
 }
 
 fn new_mirror() -> NewMirror {
-    let (servers, all) = (vec![format!("{}:{}", kafka::HOST, kafka::PORT)], vec![".*".to_owned()]);
+    let servers = vec![format!("{}:{}", kafka::HOST, kafka::PORT)];
+    let all = vec![".*".to_owned()];
     NewMirror { name: name(), servers, topics: all.clone(), groups: all, ..NewMirror::default() }
 }
 
@@ -97,7 +99,8 @@ impl Sites {
     }
 
     async fn assert_blocked(&self, cause: &str) {
-        let (refusal, status) = (self.promote(false).await.unwrap_err().message, self.status().await);
+        let refusal = self.promote(false).await.unwrap_err().message;
+        let status = self.status().await;
         assert!(
             refusal.contains(cause) && status.blockers.concat().contains(cause),
             "{cause}: {refusal}\n{status:?}"
@@ -123,14 +126,15 @@ impl Sites {
                 response.responses[0].partitions.pop().filter(|part| part.error_code == 0)
             };
             let part = self.nodes.call((Api::Fetch, 11), &request, first).await;
-            let (records, mut aborted) =
-                (part.records.unwrap_or_default(), part.aborted_transactions.unwrap_or_default());
+            let records = part.records.unwrap_or_default();
+            let mut aborted = part.aborted_transactions.unwrap_or_default();
             if records.is_empty() {
                 return (values.join(" "), part.log_start_offset, part.high_watermark);
             }
             for batch in Batches::new(&records) {
                 assert!(batch.record_count() > 0 && batch.leader_epoch() != 77);
-                let (producer, next) = (batch.producer_id().map(|id| id.0), batch.next_offset().0 as i64);
+                let producer = batch.producer_id().map(|id| id.0);
+                let next = batch.next_offset().0 as i64;
                 match aborted
                     .iter()
                     .position(|one| Some(one.producer_id.0) == producer && one.first_offset < next)

@@ -166,13 +166,11 @@ impl Nodes {
 
     /// Starts a node with other settings.
     pub fn start_with(&self, node: usize, change: impl FnOnce(&mut NodeConfig)) {
-        let (seen, handle) =
-            (
-                Arc::new(NodeEvents::default()),
-                Arc::new(Handle::new(1).with_object_store(Box::new(flumen_node::simulated::StoreAccess(
-                    self.machines[node].ip(),
-                )))),
-            );
+        let seen = Arc::new(NodeEvents::default());
+        let handle = Arc::new(
+            Handle::new(1)
+                .with_object_store(Box::new(flumen_node::simulated::StoreAccess(self.machines[node].ip()))),
+        );
         let mut config = config_of(&self.machines, node);
         change(&mut config);
         let process =
@@ -304,7 +302,8 @@ impl Nodes {
 
     /// The controller, and the group coordinator if there are any groups.
     pub async fn leaders(&self) -> (Option<usize>, Option<usize>) {
-        let (mut controller, mut coordinator) = (None, None);
+        let mut controller = None;
+        let mut coordinator = None;
         for node in (0..MACHINES).filter(|node| self.runs(*node)) {
             let report = self.report(node).await;
             let standing = report.shards[0].status.as_ref();

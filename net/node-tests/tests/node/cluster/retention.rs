@@ -225,7 +225,8 @@ fn a_lowered_default_holds_just_the_records_that_the_previous_one_kept_for_an_ho
 #[test]
 fn deletion_by_age_and_only_that_spares_records_after_their_append() {
     let mut config = config(1);
-    (config.limits.retention_grace_ms, config.limits.idle_ms_max) = (40_000, 60_000);
+    config.limits.retention_grace_ms = 40_000;
+    config.limits.idle_ms_max = 60_000;
     Single::run(&MemWorld::new(), config, async |node| {
         let last_year = node.backend.wall_ms() - 365 * DAY_MS;
         node.produce(node.create("backfill", &[]).await, last_year, 10).await;
@@ -246,7 +247,8 @@ fn deletion_by_age_and_only_that_spares_records_after_their_append() {
 fn a_queue_enforces_its_time_to_live_while_records_trickle_in() {
     Single::run(&MemWorld::new(), config(1), async |node| {
         let settings = [("queue", "true"), ("retention.ms", "8000")];
-        let (jobs, untimed) = (node.create("jobs", &settings).await, node.create("untimed", &settings).await);
+        let jobs = node.create("jobs", &settings).await;
+        let untimed = node.create("untimed", &settings).await;
         node.produce(untimed, -1, 10).await;
         for second in 0..30_u64 {
             // Large enough that most are only on disk.

@@ -22,7 +22,8 @@ impl Nodes {
 
     /// Produces to the three partitions in turn, and returns the longest ack.
     pub async fn produce_for(&self, time: Duration) -> Duration {
-        let (until, mut longest) = (self.backend.now().plus(time), Duration::ZERO);
+        let until = self.backend.now().plus(time);
+        let mut longest = Duration::ZERO;
         for partition in (0..3).cycle().take_while(|_| self.backend.now() < until) {
             let began = self.backend.now();
             self.produce("t", partition, "v").await;
@@ -63,7 +64,8 @@ fn an_offset_commit_does_not_wait_for_the_coordinators_disk_and_survives_its_cra
             };
             nodes.call((Api::OffsetFetch, 7), &committed("billing", "t"), first).await
         };
-        let (coordinator, began) = (nodes.leaders().await.1.unwrap(), nodes.backend.now());
+        let coordinator = nodes.leaders().await.1.unwrap();
+        let began = nodes.backend.now();
         nodes.machine(coordinator).world().hang_disk(ms(150));
         nodes.commit("t", 7, ("", -1)).await;
         assert_eq!(offset().await, 7);

@@ -76,10 +76,8 @@ impl Nodes {
         let node = self.machine(
             (0..MACHINES).find(|node| self.runs(*node) && self.avoided.get() != Some(*node)).unwrap(),
         );
-        let (raw, mut frames) = (
-            RawClient::connect_to(&self.backend, node.address(NATIVE)).await.unwrap(),
-            BytesMut::from(opening(0)),
-        );
+        let raw = RawClient::connect_to(&self.backend, node.address(NATIVE)).await.unwrap();
+        let mut frames = BytesMut::from(opening(0));
         encode_request(1, request, &mut frames).unwrap();
         raw.send(frames).await.unwrap();
         raw.frame().await.unwrap();
@@ -124,8 +122,8 @@ impl Tiered {
     async fn write_at(&self, numbers: Range<u64>, time: i64) -> i64 {
         let mut offset = 0;
         for pair in all(numbers).chunks(2) {
-            let (mut batch, mut request) =
-                (BatchBuilder::new(1 << 20, Compression::None).unwrap(), produce("t", 0, ""));
+            let mut batch = BatchBuilder::new(1 << 20, Compression::None).unwrap();
+            let mut request = produce("t", 0, "");
             for number in pair {
                 batch
                     .append(
@@ -167,7 +165,8 @@ impl Tiered {
 
     /// All values. No response may reset the offset.
     async fn read(&self) -> Vec<u64> {
-        let (mut from, mut values) = (self.offset_at(EARLIEST).await, Vec::new());
+        let mut from = self.offset_at(EARLIEST).await;
+        let mut values = Vec::new();
         loop {
             let progress = |mut response: FetchResponse| {
                 let part = response.responses[0].partitions.pop()?;

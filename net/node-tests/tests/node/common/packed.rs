@@ -41,7 +41,8 @@ pub fn formatted(config: NodeConfig) -> MemWorld {
 /// The directory on a simulated disk of its own.
 pub fn unpacked(packed: &[u8], data: &Path) -> MemWorld {
     let world = MemWorld::new();
-    let (packed, data) = (packed.to_vec(), data.to_path_buf());
+    let packed = packed.to_vec();
+    let data = data.to_path_buf();
     let main = |backend: MemBackend| async move { unpack(&backend, &packed, &data).await };
     MemMachine::new(world.clone(), 1).run(vec![main]).unwrap();
     world

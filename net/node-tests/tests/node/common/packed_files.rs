@@ -32,9 +32,11 @@ pub fn opened(packed: &[u8]) -> Vec<Packed> {
     while rest.has_remaining() {
         let len = usize::from(rest.get_u16_le());
         let path = PathBuf::from(std::str::from_utf8(&rest.split_to(len)).unwrap());
-        let (size, count) = (rest.get_u64_le(), rest.get_u32_le());
+        let size = rest.get_u64_le();
+        let count = rest.get_u32_le();
         let run = |rest: &mut Bytes| {
-            let (position, len) = (rest.get_u64_le(), rest.get_u32_le() as usize);
+            let position = rest.get_u64_le();
+            let len = rest.get_u32_le() as usize;
             (position, rest.split_to(len))
         };
         let runs = (0..count).map(|_| run(&mut rest)).collect();

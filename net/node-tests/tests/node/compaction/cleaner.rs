@@ -290,8 +290,8 @@ fn a_pass_is_throttled_only_beside_producers_and_stops_when_the_policy_changes()
     let limits = Limits { compaction_bytes_per_second: 1_000, ..Limits::simulation() };
     run_with(&MemWorld::new(), limits, |backend, client| async move {
         let settings = [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "1")];
-        let (table, other) =
-            (client.create_with("table", 1, &settings).await[0], client.create("other", 1).await[0]);
+        let table = client.create_with("table", 1, &settings).await[0];
+        let other = client.create("other", 1).await[0];
         let newest = overwrite((&backend, &client), table, (5, 10), 1_000).await;
         let produce_for_two_seconds = async || {
             for _ in 0..100 {

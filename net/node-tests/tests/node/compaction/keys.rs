@@ -53,8 +53,8 @@ impl Producers {
 fn with_compacted_topic(seed: u64, test: impl AsyncFnOnce(Producers) + Send + 'static) {
     let config = NodeConfig { kafka: Some(listening(KAFKA.parse().unwrap(), 1)), ..config(1) };
     let client = |backend| async move {
-        let (native, kafka) =
-            (NativeClient::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
+        let native = NativeClient::connect(&backend, 0).await;
+        let kafka = KafkaClient::connect(&backend).await;
         let partition = native.create(TOPIC, 1).await[0];
         let producers = Producers { native, kafka, partition };
         producers.set("cleanup.policy", "compact").await;

@@ -73,7 +73,8 @@ async fn create_with_all_codecs(fixture: &Fixture) {
 
 /// The offsets of the records in these batches, from an offset on.
 fn offsets_in(batches: &Bytes, from: u64) -> Vec<u64> {
-    let (mut offsets, mut scratch) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut scratch = Vec::new();
     for batch in Batches::new(batches) {
         batch.check_crc().unwrap();
         let records = records::open(&batch, &mut scratch, 1 << 20).unwrap();
@@ -120,7 +121,8 @@ async fn assert_readable_from_every_offset(fixture: Fixture) {
             let fetched = kafka_fetch(&fixture, from, bytes_max).await;
             assert!(!fetched.is_empty() && expected.starts_with(&fetched), "from {from}: {fetched:?}");
         }
-        let ((connection, group), offset) = (native(&fixture).await, Offset(from));
+        let (connection, group) = native(&fixture).await;
+        let offset = Offset(from);
         let fetch = flumen_wire::FetchRequest { group, offset, bytes_max: 1, wait_ms: 0, bytes_min: 0 };
         let batches = connection.call(&fetch).await.unwrap().batches;
         assert!(Batches::new(&batches).next().unwrap().next_offset() > offset);
@@ -208,7 +210,8 @@ fn a_share_group_acquires_exactly_the_remaining_records() {
     on_a_node(|fixture| async move {
         create_with_all_codecs(&fixture).await;
         fixture.set_group("crew", EARLIEST).await;
-        let (mut member, mut acquired) = (fixture.member("crew").await, Vec::new());
+        let mut member = fixture.member("crew").await;
+        let mut acquired = Vec::new();
         while let ranges @ [_, ..] = &member.acquire(3, 0).await[..] {
             for &(_, first, last, deliveries) in ranges {
                 assert_eq!((member.acknowledge(first, last, &[ACCEPT]).await, deliveries), (0, 1));

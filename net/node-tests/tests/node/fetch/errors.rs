@@ -16,7 +16,8 @@ fn an_error_is_returned_immediately_and_retries_are_throttled() {
                 [(vec![(99, 0)], 3), (vec![(0, 77), (1, 0)], 1), (vec![(0, -5), (1, 0)], 1)]
             {
                 client.fetch(FetchOptions::default(), &[(2, 0)], &[]).await;
-                let (began, mut responses) = (backend.now(), 0);
+                let began = backend.now();
+                let mut responses = 0;
                 while backend.now().since(began) < SECOND {
                     let fetched = client.fetch(options, &wanted, &[]).await;
                     assert!(fetched.parts.iter().any(|part| part.error == error), "{:?}", fetched.parts);
@@ -36,7 +37,8 @@ fn records_are_returned_immediately_beside_a_partition_that_keeps_failing() {
         4,
         |_| {},
         |backend| async move {
-            let (reader, writer) = (Client::connect(&backend, 4).await, Client::connect(&backend, 4).await);
+            let reader = Client::connect(&backend, 4).await;
+            let writer = Client::connect(&backend, 4).await;
             let options = FetchOptions { wait_ms: 500, ..FetchOptions::default() };
             let wanted = [(0, 77), (1, 0)];
             reader.fetch(options, &wanted, &[]).await;

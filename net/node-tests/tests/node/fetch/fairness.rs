@@ -15,7 +15,8 @@ async fn served(backend: &MemHost, responses: i32, forgets: bool) -> BTreeMap<i3
     let options = FetchOptions { part_bytes_max: 5_000, ..FetchOptions::default() };
     let all: Vec<(i32, i64)> = (0..12).map(|part| (part, 0)).collect();
     let first = client.fetch(FetchOptions { session: (0, 0), ..options }, &all, &[]).await;
-    let (session, mut updated) = (first.session, first.served());
+    let session = first.session;
+    let mut updated = first.served();
     let mut count = BTreeMap::new();
     let mut paused: Vec<(i32, i64)> = Vec::new();
     for epoch in 1..=responses {
@@ -71,7 +72,8 @@ fn fetching_many_partitions_from_disk_reads_each_byte_about_once() {
         let before = backend.world().bytes_read();
         let options = FetchOptions { part_bytes_max: 4 * BATCH as i32 + 1000, ..FetchOptions::default() };
         let mut updated: Vec<(i32, i64)> = (0..PARTS).map(|part| (part, 0)).collect();
-        let (mut session, mut left) = ((0, 0), PARTS as i64 * BATCHES);
+        let mut session = (0, 0);
+        let mut left = PARTS as i64 * BATCHES;
         while left > 0 {
             let fetched = client.fetch(FetchOptions { session, ..options }, &updated, &[]).await;
             session = (fetched.session, session.1 + 1);
@@ -79,8 +81,8 @@ fn fetching_many_partitions_from_disk_reads_each_byte_about_once() {
             updated = fetched.served();
             assert!(!updated.is_empty(), "a fetch always makes progress");
         }
-        let (read, stored) =
-            (backend.world().bytes_read() - before, PARTS as u64 * BATCHES as u64 * BATCH as u64);
+        let read = backend.world().bytes_read() - before;
+        let stored = PARTS as u64 * BATCHES as u64 * BATCH as u64;
         assert!(read < 2 * stored, "{read} bytes were read for {stored}");
     });
 }
@@ -95,14 +97,16 @@ fn consumers_in_step_share_their_disk_reads() {
         for _ in 0..BATCHES {
             client.produce(0, &value(BATCH)).await;
         }
-        let (before, mut offsets) = (backend.world().bytes_read(), [0; 5]);
+        let before = backend.world().bytes_read();
+        let mut offsets = [0; 5];
         let options = FetchOptions { part_bytes_max: 4 * BATCH as i32 + 1000, ..FetchOptions::default() };
         while offsets[0] < BATCHES / 2 {
             for offset in &mut offsets {
                 *offset = client.fetch(options, &[(0, *offset)], &[]).await.served()[0].1;
             }
         }
-        let (read, fetched) = (backend.world().bytes_read() - before, offsets[0] as u64 * BATCH as u64);
+        let read = backend.world().bytes_read() - before;
+        let fetched = offsets[0] as u64 * BATCH as u64;
         assert!((fetched..2 * fetched).contains(&read), "{read} bytes were read for {fetched}");
     });
 }

@@ -33,7 +33,8 @@ fn a_subscription_with_ample_credit_still_takes_turns_with_the_others() {
         for _ in &groups {
             reader.reply().await.unwrap();
         }
-        let (mut bytes, mut turns) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut turns = Vec::new();
         while bytes < SUBSCRIPTIONS * EACH * BATCH {
             for (handle, body) in reader.take_pushes().await {
                 bytes += body.len();

@@ -26,7 +26,8 @@ fn on_shards<T: Send + 'static>(
         kafka: Some(listening(KAFKA.parse().unwrap(), PARTITIONS as u32)),
         ..config(shards)
     };
-    let (world, (sender, result)) = (MemWorld::new(), channel());
+    let world = MemWorld::new();
+    let (sender, result) = channel();
     run_node(
         &world,
         1,
@@ -34,8 +35,8 @@ fn on_shards<T: Send + 'static>(
         config,
         |machine| machine,
         move |backend| async move {
-            let (producer, consumer) =
-                (Client::connect(&backend, PARTITIONS).await, Client::connect(&backend, PARTITIONS).await);
+            let producer = Client::connect(&backend, PARTITIONS).await;
+            let consumer = Client::connect(&backend, PARTITIONS).await;
             sender.send(client(&backend, producer, consumer).await).unwrap();
         },
     );
@@ -58,7 +59,8 @@ fn from_the_start() -> Vec<(i32, i64)> {
 /// The messages between cores and the task wake-ups per record at 100 records/s, without those of an idle node.
 fn cost_per_record(shards: u16) -> [f64; 2] {
     on_shards(shards, async move |backend, producer, consumer| {
-        let (mut offsets, count) = (from_the_start(), Cell::new([0; 2]));
+        let mut offsets = from_the_start();
+        let count = Cell::new([0; 2]);
         let lap = || {
             let before = count.replace(backend.messages_and_wake_ups());
             [0, 1].map(|at| (count.get()[at] - before[at]) as f64 / RECORDS as f64)

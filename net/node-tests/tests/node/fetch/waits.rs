@@ -9,7 +9,8 @@ async fn fetch_beside(
     wanted: &[(i32, i64)],
     writes: &[(i32, usize)],
 ) -> (Duration, client::Fetched) {
-    let (reader, writer) = (Client::connect(backend, 4).await, Client::connect(backend, 4).await);
+    let reader = Client::connect(backend, 4).await;
+    let writer = Client::connect(backend, 4).await;
     let began = backend.now();
     let read = async {
         let fetched = reader.fetch(options, wanted, &[]).await;

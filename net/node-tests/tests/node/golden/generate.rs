@@ -159,7 +159,8 @@ async fn write_orders(writer: &mut Writer) {
     for (number, codec) in Compression::ALL.into_iter().enumerate() {
         writer.produce("orders", 0, rich(codec, number as u64 * 10, 10, None)).await;
     }
-    let (long, fenced) = (writer.producer().await, writer.producer().await);
+    let long = writer.producer().await;
+    let fenced = writer.producer().await;
     let late = writer.producer().await;
     for number in 0..7 {
         let sequence = Some((long, 0, number * 4));
@@ -175,7 +176,9 @@ async fn write_orders(writer: &mut Writer) {
     }
     let groups = [0, 1, 2].map(|number| writer.home("orders", number));
     let [one, two, three] = groups;
-    let (one, two, three) = (one.await.group, two.await.group, three.await.group);
+    let one = one.await.group;
+    let two = two.await.group;
+    let three = three.await.group;
     writer.commit("billing", &[(one, 7, "as far as the invoice 4711"), (two, 30, "")]).await;
     writer.commit("billing", &[(one, 12, "further")]).await;
     writer.commit("audit", &[(three, 0, "nothing yet")]).await;

@@ -204,7 +204,8 @@ async fn repeat<B: IoBackend>(
         Ok(reply) => reply.base_offset.to_string(),
         Err(error) => format!("{:?}", error.code),
     };
-    let (epoch, sequence) = (batch.producer_epoch(), batch.base_sequence());
+    let epoch = batch.producer_epoch();
+    let sequence = batch.base_sequence();
     Some(format!("producer {producer}/{epoch} at {sequence} again: {response}"))
 }
 
@@ -231,7 +232,9 @@ pub fn check_text(report: &Report, data: &Path) -> String {
     let mut out =
         format!("check: {} shards, {} topics, {} torn\n", report.shards, report.topics, report.torn);
     for one in &report.partitions {
-        let (topic, number, raft_group) = (&one.topic, one.partition, one.raft_group);
+        let topic = &one.topic;
+        let number = one.partition;
+        let raft_group = one.raft_group;
         write!(
             out,
             "  {topic}/{number} group {raft_group} shard {} from {} to {}",

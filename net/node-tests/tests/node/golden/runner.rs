@@ -33,9 +33,12 @@ pub fn serve<T: Send + 'static, F: Future<Output = T> + 'static>(
 ) -> T {
     let config = NodeConfig { require_existing: true, version: "golden", ..config(1) };
     let mut machine = machine(world);
-    let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(CORES)));
+    let seen = Arc::new(NodeEvents::default());
+    let handle = Arc::new(Handle::new(CORES));
     let told: Arc<Mutex<Option<T>>> = Arc::default();
-    let (observer, stop, tell) = (seen.clone(), handle.clone(), told.clone());
+    let observer = seen.clone();
+    let stop = handle.clone();
+    let tell = told.clone();
     let mut all = simulated::mains(&mut machine, CORES, config, seen.clone(), handle);
     all.push(Box::new(move |backend: MemHost| {
         Box::pin(async move {

@@ -105,7 +105,8 @@ fn a_partition_unknown_to_the_metadata_is_kept_and_a_deleted_one_is_removed() {
     let mut older = TestMetadata(metadata.0.clone(), metadata.1);
     let kept = metadata.create("stays");
     let world = formatted();
-    let (view, topics) = (metadata.0.view(), [gone.clone(), kept.clone()]);
+    let view = metadata.0.view();
+    let topics = [gone.clone(), kept.clone()];
     run(MemMachine::new(world.clone(), 1), |backend| async move {
         let shard = open(&backend).await;
         shard.apply_metadata(view).await.unwrap();
@@ -120,7 +121,8 @@ fn a_partition_unknown_to_the_metadata_is_kept_and_a_deleted_one_is_removed() {
     let view = older.0.view();
     // Another topic gets the same Raft group id, because the older metadata never assigned it.
     let other = older.create("another");
-    let (raft_group, topic) = (kept.partitions[0].raft_group, kept.id);
+    let raft_group = kept.partitions[0].raft_group;
+    let topic = kept.id;
     assert_eq!(other.partitions[0].raft_group, raft_group);
     run(MemMachine::new(world.clone(), 2), move |backend| async move {
         let shard = open(&backend).await;

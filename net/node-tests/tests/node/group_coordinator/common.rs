@@ -59,7 +59,8 @@ pub async fn start(backend: &MemBackend) -> [Rc<Shard<MemBackend>>; 2] {
 
 pub async fn start_with(backend: &MemBackend, limits: Limits) -> [Rc<Shard<MemBackend>>; 2] {
     let mut shards = Vec::new();
-    let (mut inboxes, reports) = (Vec::new(), LocalQueue::unbounded());
+    let mut inboxes = Vec::new();
+    let reports = LocalQueue::unbounded();
     for id in 0..2 {
         let config = ShardConfig {
             drive: Default::default(),
@@ -77,7 +78,8 @@ pub async fn start_with(backend: &MemBackend, limits: Limits) -> [Rc<Shard<MemBa
             ..Default::default()
         });
         shard.start(|error| panic!("the log failed: {error}"));
-        let (inbox, say) = (LocalQueue::unbounded(), reports.clone());
+        let inbox = LocalQueue::unbounded();
+        let say = reports.clone();
         let follower =
             shard.clone().run_metadata_follower(inbox.clone(), move |report| say.try_push(report).unwrap());
         drop(backend.spawn(follower));
@@ -185,7 +187,8 @@ pub async fn committed(shard: &Rc<Shard<MemBackend>>) -> Option<u64> {
 }
 
 pub async fn heartbeat(shard: &Rc<Shard<MemBackend>>, joined: &Joined) -> Result<()> {
-    let (group, member) = ("a group/1".into(), joined.member.to_string());
+    let group = "a group/1".into();
+    let member = joined.member.to_string();
     coordinator(shard)
         .request(Heartbeat { group, generation: joined.generation, member, instance: None })
         .await

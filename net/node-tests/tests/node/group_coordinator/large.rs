@@ -27,7 +27,8 @@ fn everywhere(group: u64, offset: u64) -> CommitOffsets {
         metadata: "AgAAAZn2k3vAAAAAAA==".into(),
     };
     let offsets = (0..PARTITIONS).map(entry).collect();
-    let (group, member) = (format!("group {group}"), String::new());
+    let group = format!("group {group}");
+    let member = String::new();
     CommitOffsets { group, generation: -1, member, instance: None, is_native: false, offsets }
 }
 
@@ -80,8 +81,10 @@ fn a_large_checkpoint_does_not_block_commits_and_keeps_concurrent_ones() {
             coordinator(&first).request(everywhere(group, 1)).await.unwrap();
         }
         let took = |since: Mono| backend.now().since(since);
-        let (began, is_done) = (backend.now(), Rc::new(Cell::new(false)));
-        let (shard, done) = (first.clone(), is_done.clone());
+        let began = backend.now();
+        let is_done = Rc::new(Cell::new(false));
+        let shard = first.clone();
+        let done = is_done.clone();
         let positions = first.log().raft_group(flumen_model::RaftGroupId::OFFSETS).unwrap();
         let checkpoints = first.log().stats().checkpoints;
         drop(backend.spawn(async move {
@@ -91,13 +94,15 @@ fn a_large_checkpoint_does_not_block_commits_and_keeps_concurrent_ones() {
             }
             done.set(true);
         }));
-        let (mut offset, mut longest) = (0, Duration::ZERO);
+        let mut offset = 0;
+        let mut longest = Duration::ZERO;
         while !is_done.get() {
             let asked = backend.now();
             let mut small = everywhere(offset % GROUPS, offset);
             small.offsets.truncate(1);
             coordinator(&first).request(small).await.unwrap();
-            (offset, longest) = (offset + 1, longest.max(took(asked)));
+            offset = offset + 1;
+            longest = longest.max(took(asked));
         }
         assert!(offset > 20, "the checkpoint must yield to commits: {offset}");
         assert!(longest * 10 < took(began), "{longest:?} of {:?}", took(began));
@@ -161,7 +166,8 @@ fn a_thousand_members_share_ten_thousand_partitions_and_continue_after_a_crash()
             joined.push(one);
         }
         let syncs = joined.iter().map(|one| {
-            let (shard, one) = (first.clone(), one.clone());
+            let shard = first.clone();
+            let one = one.clone();
             // The size of ten partitions' names and numbers.
             let share = Bytes::from(vec![7; 10 * 30]);
             let assignments = one.members.iter().map(|member| (member.member.to_string(), share.clone()));

@@ -19,13 +19,15 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 fn entry(topic: TopicId, offset: u64) -> Entry {
-    let (partition, offset) = (PartitionNumber(0), Offset(offset));
+    let partition = PartitionNumber(0);
+    let offset = Offset(offset);
     Entry { topic, partition, offset, leader_epoch: 0, metadata: "".into() }
 }
 
 /// Commits as a consumer that is not a group member.
 async fn commit_alone(shard: &Rc<Shard<MemBackend>>, group: &str, is_native: bool) -> Result<()> {
-    let (group, member) = (group.into(), String::new());
+    let group = group.into();
+    let member = String::new();
     let offsets = vec![entry(TopicId(Uuid::from_u128(1)), 9)];
     coordinator(shard)
         .request(CommitOffsets { group, generation: -1, member, instance: None, is_native, offsets })
@@ -187,7 +189,8 @@ fn an_acknowledged_commit_never_expires_with_the_groups_older_state() {
         assert_eq!(names(&first).len(), GROUPS as usize, "not yet");
         let mut acks = Vec::new();
         for number in 0..GROUPS {
-            let (shard, name) = (first.clone(), name(number));
+            let shard = first.clone();
+            let name = name(number);
             acks.push(backend.spawn(async move { commit_alone(&shard, &name, false).await }));
             backend.sleep(Duration::from_micros(100)).await;
         }

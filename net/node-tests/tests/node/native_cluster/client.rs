@@ -162,7 +162,8 @@ impl<E: Engine> Client<E> {
 
 /// Requests for routes among the whole frames that leave, the first ones behind the preface.
 fn asked_in(bytes: &[u8]) -> usize {
-    let (mut rest, mut count) = (bytes.strip_prefix(&PREFACE).unwrap_or(bytes), 0);
+    let mut rest = bytes.strip_prefix(&PREFACE).unwrap_or(bytes);
+    let mut count = 0;
     while let Ok(Next::Frame { header, frame_bytes }) = frame::next(rest, FRAME_BYTES_MAX) {
         count += usize::from(header.kind() == FrameKind::Routes.number());
         rest = &rest[frame_bytes..];

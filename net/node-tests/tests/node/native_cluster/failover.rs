@@ -151,7 +151,8 @@ fn clients_of_a_leader_that_is_cut_off_from_its_peers_resume_within_three_second
             nodes.connect(0, 0).await.create("t", 1).await;
             let leader = nodes.leader().await;
             let address = nodes.native(leader).to_string();
-            let (running, reader) = (Writer::start(&backend, &address, 1), Reader::start(&backend, &address));
+            let running = Writer::start(&backend, &address, 1);
+            let reader = Reader::start(&backend, &address);
             running.send(10);
             running.settle(&backend).await;
             reader.has_all(&backend, &running).await;

@@ -81,7 +81,8 @@ impl Nodes {
         };
         let native = machine.address(NATIVE);
         let config = NodeConfig { native, cluster: Some(cluster), ..config(CORES as u16) };
-        let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(CORES)));
+        let seen = Arc::new(NodeEvents::default());
+        let handle = Arc::new(Handle::new(CORES));
         let process = machine.start(|machine| mains(machine, CORES, config, seen.clone(), handle));
         (process, seen)
     }
@@ -126,7 +127,8 @@ impl Nodes {
         for other in (0..3).filter(|other| *other != node) {
             self.cluster.set_links(&self.machines[node], &self.machines[other], Link::CUT);
         }
-        let (backend, cluster) = (self.backend.clone(), self.cluster.clone());
+        let backend = self.backend.clone();
+        let cluster = self.cluster.clone();
         drop(self.backend.spawn(async move {
             backend.sleep(time).await;
             cluster.heal_links();

@@ -42,7 +42,8 @@ impl Clients {
             call_with_retry(nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
         }
         nodes.backend.sleep(RESUMES_WITHIN).await;
-        let (backend, server) = (&nodes.backend, &nodes.native(bootstrap).to_string());
+        let backend = &nodes.backend;
+        let server = &nodes.native(bootstrap).to_string();
         let settings = || Settings { seed: 1, ..Settings::default() };
         let producers = PRODUCERS.map(|(_, acks, idempotence)| {
             let own = ProducerSettings { acks, idempotence, ..Default::default() };
@@ -68,7 +69,8 @@ impl Clients {
     }
 
     fn send(&self, producer: usize, value: &[u8]) {
-        let (client, topic) = (&self.producers[producer], PRODUCERS[producer].0);
+        let client = &self.producers[producer];
+        let topic = PRODUCERS[producer].0;
         for partition in (0..self.partitions).map(PartitionNumber).map(Some) {
             let record = RecordRef {
                 topic,
@@ -87,7 +89,9 @@ impl Clients {
 
     /// Returns the times until a value was read in all partitions of each topic, and until the member had committed it.
     async fn exchange(&self, nodes: &Nodes, value: &[u8]) -> BTreeMap<String, Duration> {
-        let (began, mut read, mut times) = (nodes.backend.now(), BTreeSet::new(), BTreeMap::new());
+        let began = nodes.backend.now();
+        let mut read = BTreeSet::new();
+        let mut times = BTreeMap::new();
         (0..3).for_each(|producer| self.send(producer, value));
         while read.len() < 4 * self.partitions as usize || !times.contains_key("commit") {
             // Without acks, the records before the failover are lost.
@@ -142,7 +146,8 @@ fn no_record_is_lost_or_repeated_when_a_frozen_node_continues() {
         let backend = nodes.backend.clone();
         nodes.connect(0, 0).await.create("t", 3).await;
         let server = nodes.native(0).to_string();
-        let (writer, reader) = (Writer::start(&backend, &server, 3), Reader::start(&backend, &server));
+        let writer = Writer::start(&backend, &server, 3);
+        let reader = Reader::start(&backend, &server);
         for (round, millis) in [900, 1200, 1500, 2000, 3000, 3000].into_iter().enumerate() {
             writer.send(20);
             writer.settle(&backend).await;
@@ -185,7 +190,8 @@ fn idle_partitions_fail_over_while_time_passes_within_a_tick() {
             set_step(Duration::ZERO);
             nodes.thaw(round % 3);
         }
-        let (writer, reader) = (Writer::start(&backend, &server, 6), Reader::start(&backend, &server));
+        let writer = Writer::start(&backend, &server, 6);
+        let reader = Reader::start(&backend, &server);
         writer.send(20);
         writer.settle(&backend).await;
         reader.has_all(&backend, &writer).await;

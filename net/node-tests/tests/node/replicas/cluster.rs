@@ -193,8 +193,9 @@ impl Cluster {
 
     /// Keeps reading a topic's first partition from any node that serves it. Returns the reader's offset.
     pub fn read_at_the_end(&self, topic: &Topic) -> Rc<Cell<Offset>> {
-        let (raft_group, network, rng) =
-            (topic.partitions[0].raft_group, self.network.clone(), self.rng.clone());
+        let raft_group = topic.partitions[0].raft_group;
+        let network = self.network.clone();
+        let rng = self.rng.clone();
         let next = Rc::new(Cell::new(Offset(0)));
         let reached = next.clone();
         drop(self.backend().spawn(async move {
@@ -222,7 +223,8 @@ impl Cluster {
     }
 
     pub fn producer(&self, raft_group: RaftGroupId, number: i64, key_bytes: usize) -> Producer {
-        let (rng, network) = (self.rng.clone(), self.network.clone());
+        let rng = self.rng.clone();
+        let network = self.network.clone();
         Producer {
             raft_group,
             producer: ProducerId(number),

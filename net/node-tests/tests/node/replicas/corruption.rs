@@ -38,7 +38,8 @@ async fn corrupt(cluster: &Cluster, topic: &Topic, node: usize) {
 }
 
 async fn corrupt_within(cluster: &Cluster, topic: &Topic, node: usize, positions: std::ops::Range<u64>) {
-    let (log, shard) = (log_on(cluster, topic, node), cluster.network.shard(node).unwrap());
+    let log = log_on(cluster, topic, node);
+    let shard = cluster.network.shard(node).unwrap();
     shard.log().checkpoint(&log, &*shard).await.unwrap();
     let disk = cluster.nodes[node].machine.world();
     let files: Vec<_> = disk
@@ -57,7 +58,8 @@ async fn corrupt_within(cluster: &Cluster, topic: &Topic, node: usize, positions
 
 /// Reads everything from the start, from any node that serves it.
 async fn read_all(cluster: &Cluster, topic: &Topic, end: Offset) {
-    let (raft_group, mut next) = (topic.partitions[0].raft_group, Offset(0));
+    let raft_group = topic.partitions[0].raft_group;
+    let mut next = Offset(0);
     while next < end {
         for shard in cluster.network.shards() {
             let Ok(partition) = shard.partition(raft_group) else { continue };
@@ -105,7 +107,8 @@ fn a_leader_with_corrupt_records_transfers_leadership_and_is_repaired() {
 fn a_replica_with_corrupt_records_does_not_lead_while_another_can() {
     some(5, |cluster| async move {
         let topic = stored(&cluster).await;
-        let (raft_group, corrupt_node) = (topic.partitions[0].raft_group, cluster.leader(&topic, 0).await);
+        let raft_group = topic.partitions[0].raft_group;
+        let corrupt_node = cluster.leader(&topic, 0).await;
         let end = log_on(&cluster, &topic, corrupt_node).high_watermark();
         cluster.network.hold_records(true);
         corrupt(&cluster, &topic, corrupt_node).await;
@@ -172,7 +175,8 @@ fn deleted_records_are_served_for_a_repair_in_place_but_never_as_a_compacted_chu
         let topic = stored(&cluster).await;
         cluster.trim(&topic, Offset(6)).await;
         let shard = cluster.network.shard(cluster.leader(&topic, 0).await).unwrap();
-        let (raft_group, end) = (topic.partitions[0].raft_group, Offset(9));
+        let raft_group = topic.partitions[0].raft_group;
+        let end = Offset(9);
         assert_eq!(shard.jobs().record_source.records(raft_group, (Offset(0), end)).await.unwrap().end, end);
         let refused =
             shard.jobs().record_source.compacted_records(raft_group, (Offset(0), end)).await.unwrap_err();

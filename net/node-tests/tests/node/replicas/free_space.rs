@@ -14,7 +14,8 @@ fn a_follower_with_a_full_disk_stops_growing_leaves_the_isr_and_catches_up_later
         let strict = cluster.create_topic_with("strict", 1, &wants_all).await;
         let topic = cluster.create_topic("orders", 1).await;
         cluster.network.stop_dropping();
-        let (leader, other) = (cluster.leader(&strict, 0).await, cluster.leader(&topic, 0).await);
+        let leader = cluster.leader(&strict, 0).await;
+        let other = cluster.leader(&topic, 0).await;
         let full = (0..NODES).find(|node| *node != leader && *node != other).unwrap();
         cluster.sleep(2000, 2001).await;
         assert_eq!(cluster.append(&strict, leader).await, Ok(()));
@@ -23,7 +24,8 @@ fn a_follower_with_a_full_disk_stops_growing_leaves_the_isr_and_catches_up_later
         cluster.sleep(2000, 2001).await;
         let shard = cluster.network.shard(full).unwrap();
         let log = shard.log().raft_group(topic.partitions[0].raft_group).unwrap();
-        let (end, files) = (log.high_watermark(), shard.log().journal().live_files());
+        let end = log.high_watermark();
+        let files = shard.log().journal().live_files();
         let producers = cluster.produce_large(&topic, 3, 5_000);
         assert_eq!(cluster.append(&strict, leader).await, Err(Code::Timeout), "two disks are not three");
         cluster.sleep(5000, 5001).await;
@@ -97,7 +99,8 @@ fn a_leader_transfers_leadership_after_repeated_slow_writes_but_not_after_one() 
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce(&topic, 2);
         let leader = cluster.leader(&topic, 0).await;
-        let (disk, shard) = (cluster.nodes[leader].machine.world(), cluster.network.shard(leader).unwrap());
+        let disk = cluster.nodes[leader].machine.world();
+        let shard = cluster.network.shard(leader).unwrap();
         let partition = shard.partition(topic.partitions[0].raft_group).unwrap();
         disk.hang_disk(Duration::from_secs(1));
         cluster.sleep(6_000, 6_001).await;

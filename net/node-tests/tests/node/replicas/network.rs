@@ -159,7 +159,9 @@ struct Port {
 impl Peers for Port {
     fn send(&self, (node, shard): (NodeId, ShardId), raft_group: RaftGroupId, message: Message) {
         assert_eq!(shard, ShardId(0), "each node has one shard here");
-        let (network, from, to) = (self.network.clone(), self.from, node.0 as usize - 1);
+        let network = self.network.clone();
+        let from = self.from;
+        let to = node.0 as usize - 1;
         network.sent.set(network.sent.get() + 1);
         if network.silent.get() == Some(raft_group) {
             return;
@@ -176,7 +178,8 @@ impl Peers for Port {
 }
 
 fn with_unknown_commands(message: &Message) -> Message {
-    let (mut heads, mut payloads) = (BytesMut::new(), BytesMut::new());
+    let mut heads = BytesMut::new();
+    let mut payloads = BytesMut::new();
     message.encode(&mut heads);
     for payload in message.payloads() {
         let start = payloads.len();
@@ -195,7 +198,9 @@ impl Port {
         node: NodeId,
         ask: impl FnOnce(Rc<Shard<MemBackend>>) -> F + 'static,
     ) -> ResponseFuture<T> {
-        let (network, from, to) = (self.network.clone(), self.from, node.0 as usize - 1);
+        let network = self.network.clone();
+        let from = self.from;
+        let to = node.0 as usize - 1;
         Box::pin(async move {
             let lost = || Error::new(Code::NotReady, "the link is broken");
             let shard = network.carry(from, to).await.ok_or_else(lost)?;

@@ -42,7 +42,8 @@ impl Node {
 
     /// Starts its process, which joins the network once its shard is open.
     pub fn start(&self, network: &Rc<Network>, seed: u64) {
-        let (number, network) = (self.number, network.clone());
+        let number = self.number;
+        let network = network.clone();
         let main = move |backend| run(backend, number, network, seed);
         *self.process.borrow_mut() = Some(self.machine.start(|_| vec![main]));
     }
@@ -73,7 +74,8 @@ async fn run(backend: MemBackend, number: usize, network: Rc<Network>, seed: u64
     let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
     let observer = network.clone();
     shard.start(move |error| observer.report_failure(number, error));
-    let (inbox, this) = (LocalQueue::unbounded(), shard.clone());
+    let inbox = LocalQueue::unbounded();
+    let this = shard.clone();
     shard.controller().unwrap().connect(vec![inbox.clone()]);
     drop(
         backend.spawn(

@@ -55,7 +55,8 @@ impl Producer {
     /// Writes records one by one until it is stopped and all are acknowledged.
     pub async fn run(self) -> Written {
         let backend = self.rng.0.clone();
-        let (mut acked, mut target) = (Vec::new(), 0);
+        let mut acked = Vec::new();
+        let mut target = 0;
         while !self.should_stop.get() {
             let all = acked.len() + IN_FLIGHT;
             while acked.len() < all {
@@ -75,7 +76,8 @@ impl Producer {
     /// Sends records to one node, one per batch. An unacknowledged record yields `None`.
     async fn send(&self, target: usize, records: std::ops::Range<usize>) -> Vec<Option<Option<Offset>>> {
         let Some(shard) = self.network.shard(target) else { return vec![None] };
-        let (incarnation, responses) = (self.network.incarnation(target), Rc::new(Responses::default()));
+        let incarnation = self.network.incarnation(target);
+        let responses = Rc::new(Responses::default());
         let began = self.rng.0.now();
         *responses.results.borrow_mut() = vec![None; records.len()];
         for (slot, number) in records.enumerate() {

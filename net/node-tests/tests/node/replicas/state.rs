@@ -42,7 +42,8 @@ async fn commit_positions(cluster: &Cluster, number: u32) {
 fn states(cluster: &Cluster) -> Vec<(bytes::Bytes, bytes::Bytes)> {
     let of = |shard: &std::rc::Rc<_>| {
         let shard: &std::rc::Rc<flumen_engine::Shard<_>> = shard;
-        let (controller, coordinator) = (shard.controller().unwrap(), shard.group_coordinator().unwrap());
+        let controller = shard.controller().unwrap();
+        let coordinator = shard.group_coordinator().unwrap();
         (
             controller.metadata.with(|state| state.snapshot()),
             coordinator.offsets.with(|state| state.snapshot()),

@@ -13,8 +13,10 @@ use std::rc::Rc;
 /// The whole log of a partition on one node, byte for byte.
 pub async fn log_of(shard: &Rc<Shard<MemBackend>>, raft_group: RaftGroupId) -> Vec<u8> {
     let log = shard.log().raft_group(raft_group).unwrap();
-    let (segments, end) = (log.segments().unwrap(), log.high_watermark());
-    let (mut bytes, mut next) = (Vec::new(), log.log_start());
+    let segments = log.segments().unwrap();
+    let end = log.high_watermark();
+    let mut bytes = Vec::new();
+    let mut next = log.log_start();
     while next < end {
         let runs: Vec<Bytes> =
             segments.read(shard.backend(), shard.log().budget(), next, end, 1 << 20).await.unwrap();

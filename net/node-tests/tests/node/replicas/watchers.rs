@@ -20,8 +20,8 @@ fn the_longest_waiting_watcher_is_notified_first() {
     some(1, |cluster| async move {
         let topic = cluster.create_topic("jobs", 1).await;
         let leader = cluster.network.shard(cluster.leader(&topic, 0).await).unwrap();
-        let (partition, recorder) =
-            (leader.partition(topic.partitions[0].raft_group).unwrap(), Rc::<Recorder>::default());
+        let partition = leader.partition(topic.partitions[0].raft_group).unwrap();
+        let recorder = Rc::<Recorder>::default();
         let [served, _second, _third] = [1, 2, 3].map(|key| partition.watch(recorder.clone(), key));
         partition.unwatch(served);
         let _again = partition.watch(recorder.clone(), 1);

@@ -52,7 +52,8 @@ pub struct Node {
 impl Node {
     async fn open(backend: MemBackend, ends: ChannelEnds<MemBackend, CoreMessage>, cores: usize) -> Node {
         let (router, channels) = ends.connect(&backend);
-        let (limits, core) = (Limits::simulation(), backend.core().0);
+        let limits = Limits::simulation();
+        let core = backend.core().0;
         let log = ShardLogSpec {
             dir: PathBuf::from(format!("/data/shard-{core:02}")),
             superblock_dir: "/data".into(),
@@ -75,7 +76,8 @@ impl Node {
         };
         let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
         shard.start(|error| panic!("the log failed: {error}"));
-        let (inbox, say) = (LocalQueue::unbounded(), channels.clone());
+        let inbox = LocalQueue::unbounded();
+        let say = channels.clone();
         let report = move |report| say.send(0, CoreMessage::Report(report));
         drop(backend.spawn(shard.clone().run_metadata_follower(inbox.clone(), report)));
         let controller = (core == 0).then(|| ControllerService::new(shard.clone(), &router));

@@ -72,7 +72,8 @@ fn a_denial_does_not_tell_whether_a_topic_or_group_exists() {
 fn lists_and_settings_show_only_what_may_be_described() {
     on_node(2, |s| async move {
         s.add_user("app").await;
-        let (admin, app) = (s.native(1, 0, ADMIN).await, s.native(1, 0, "app").await);
+        let admin = s.native(1, 0, ADMIN).await;
+        let app = s.native(1, 0, "app").await;
         create(&admin, "jobs", true).await;
         create(&admin, "secret", false).await;
         s.allow("app", Read, Topic, "jobs").await;
@@ -124,7 +125,8 @@ fn making_a_queue_needs_write_on_its_dead_letter_topic() {
 fn a_denied_produce_without_acks_is_not_written_and_closes_the_connection() {
     on_node(5, |s| async move {
         s.add_user("app").await;
-        let (admin, app) = (s.native(1, 0, ADMIN).await, s.native(1, 0, "app").await);
+        let admin = s.native(1, 0, ADMIN).await;
+        let app = s.native(1, 0, "app").await;
         let [group, _] = create(&admin, "orders", false).await;
         app.send(request(9, &ProduceRequest { group, acks: Acks::None, batch: batch(&["x"]) })).await;
         let (_, closing) = app.reply().await.unwrap();
@@ -157,7 +159,8 @@ fn observing_lists_a_subscriber_that_lacks_a_right_and_still_guards_security_its
     on_node(7, |s| async move {
         s.add_user("app").await;
         s.set_mode(SecurityMode::Off).await;
-        let (admin, app) = (s.native(1, 0, ADMIN).await, s.native(1, 0, "app").await);
+        let admin = s.native(1, 0, ADMIN).await;
+        let app = s.native(1, 0, "app").await;
         let [group, _] = create(&admin, "orders", false).await;
         app.call(&subscribe(group, 1 << 16)).await.unwrap();
         s.set_mode(SecurityMode::Observe).await;
@@ -170,10 +173,8 @@ fn observing_lists_a_subscriber_that_lacks_a_right_and_still_guards_security_its
         assert_eq!(app.take_pushes().await.len(), 1);
 
         let anonymous = s.native_anonymous(1, 0).await;
-        let (list, enforce) = (
-            ListAclsRequest { filter: AclFilter::default() },
-            SetSecurityModeRequest { mode: SecurityMode::Enforce },
-        );
+        let list = ListAclsRequest { filter: AclFilter::default() };
+        let enforce = SetSecurityModeRequest { mode: SecurityMode::Enforce };
         assert_eq!(code(anonymous.call_node(&list).await), Some(Code::ClusterAuthorizationFailed));
         assert_eq!(code(anonymous.call_node(&enforce).await), Some(Code::ClusterAuthorizationFailed));
     });

@@ -104,7 +104,8 @@ pub fn run<F: Future<Output = ()> + 'static>(
 ) {
     let cluster = MemCluster::new();
     let machine = |id| cluster.machine(&format!("node {id}"), [10, 0, 0, id as u8].into());
-    let (machines, network) = ((1..=MACHINES).map(machine).collect(), cluster.clone());
+    let machines = (1..=MACHINES).map(machine).collect();
+    let network = cluster.clone();
     let whole = move |backend| async move {
         let nodes =
             Rc::new(Secured { backend, cluster: network, setup, machines, running: RefCell::default() });
@@ -183,7 +184,8 @@ impl Secured {
         let mut config = self.config(id);
         change(&mut config);
         let security = config.security.as_ref().map(|security| security.node.clone());
-        let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(CORES)));
+        let seen = Arc::new(NodeEvents::default());
+        let handle = Arc::new(Handle::new(CORES));
         let process =
             self.machine(id).start(|machine| mains(machine, CORES, config, seen.clone(), handle.clone()));
         self.running.borrow_mut().insert(id, Incarnation { process, seen, handle, security });

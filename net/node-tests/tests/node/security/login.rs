@@ -97,8 +97,9 @@ fn every_password_mechanism_works_on_both_protocols_and_both_handshake_versions(
             Credentials::scram(Sha256, "a", "b"),
             Credentials::scram(Sha512, "a", "b"),
         ] {
-            let (kafka, old, native) =
-                (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await, s.native_anonymous(1, 1).await);
+            let kafka = s.kafka_anonymous(1).await;
+            let old = s.kafka_anonymous(1).await;
+            let native = s.native_anonymous(1, 1).await;
             assert_eq!((kafka.login(&credentials).await, native.login(&credentials).await), (Ok(0), Ok(0)));
             assert!(login_with_bare_messages(&old, &credentials).await);
             assert!(is_served(&kafka).await && is_served(&old).await, "{credentials:?}");
@@ -119,7 +120,8 @@ fn an_unknown_user_is_refused_like_a_wrong_password_and_the_audit_log_has_no_sec
             for credentials in
                 [Credentials::plain(user, password), Credentials::scram(Sha256, user, password)]
             {
-                let (kafka, native) = (s.kafka_anonymous(1).await, s.native_anonymous(1, 0).await);
+                let kafka = s.kafka_anonymous(1).await;
+                let native = s.native_anonymous(1, 0).await;
                 messages.push(kafka.login(&credentials).await.unwrap_err().message);
                 let early_close = timeout(&s.backend, Duration::from_millis(300), kafka.response()).await;
                 assert!(
@@ -150,7 +152,8 @@ fn a_handshake_out_of_order_or_with_another_mechanism_gets_kafkas_error() {
             assert_eq!(response.mechanisms, ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].map(text));
             assert!(is_closed(&s, &client).await);
         }
-        let (early, twice) = (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await);
+        let early = s.kafka_anonymous(1).await;
+        let twice = s.kafka_anonymous(1).await;
         assert_eq!(authenticate(&early, 1, b"\0a\0b".to_vec()).await.error_code, 34);
         assert_eq!(handshake(&twice, 1, "PLAIN").await.error_code, 0);
         assert_eq!(handshake(&twice, 1, "PLAIN").await.error_code, 34);
@@ -160,7 +163,8 @@ fn a_handshake_out_of_order_or_with_another_mechanism_gets_kafkas_error() {
 #[test]
 fn a_node_without_security_refuses_logins_and_keeps_serving() {
     run(4, Setup { is_secured: false, ..Setup::default() }, |s| async move {
-        let (kafka, native) = (s.kafka_anonymous(1).await, s.native_anonymous(1, 0).await);
+        let kafka = s.kafka_anonymous(1).await;
+        let native = s.native_anonymous(1, 0).await;
         assert_eq!(handshake(&kafka, 0, "PLAIN").await.error_code, 34);
         assert_eq!(native.login(&plain(ADMIN)).await.unwrap_err().code, Code::SecurityDisabled);
         assert!(is_served(&kafka).await && native.call(&PingRequest {}).await.is_ok());
@@ -171,7 +175,8 @@ fn a_node_without_security_refuses_logins_and_keeps_serving() {
 fn a_login_is_optional_while_observing_but_a_wrong_password_is_still_refused() {
     on_node(5, |s| async move {
         s.set_mode(SecurityMode::Observe).await;
-        let (kafka, native) = (s.kafka_anonymous(1).await, s.native_anonymous(1, 0).await);
+        let kafka = s.kafka_anonymous(1).await;
+        let native = s.native_anonymous(1, 0).await;
         s.backend.sleep(CLOSED_WITHIN).await;
         assert!(is_served(&kafka).await && native.call_node(&ListUsersRequest {}).await.is_err());
         native.login(&plain(ADMIN)).await.unwrap();
@@ -202,7 +207,8 @@ fn refusals_slow_down_for_a_failing_address_but_its_correct_logins_do_not() {
     run(7, with_default_deadline(), |s| async move {
         s.kafka(1, ADMIN).await;
         let simulated_ms = async |credentials: &Credentials| {
-            let (client, started) = (s.kafka_anonymous(1).await, s.backend.now());
+            let client = s.kafka_anonymous(1).await;
+            let started = s.backend.now();
             (client.login(credentials).await.is_ok(), s.backend.now().since(started).as_millis() / 100 * 100)
         };
         let wrong = Credentials::scram(Sha256, ADMIN, "wrong");
@@ -234,7 +240,8 @@ fn a_new_user_can_log_in_at_once_on_a_node_that_lags() {
                 true => Credentials::plain(&request.name, "secret"),
                 false => Credentials::scram(Sha256, &request.name, "secret"),
             };
-            let (kafka, native) = (s.kafka_anonymous(lagging).await, s.native_anonymous(lagging, 1).await);
+            let kafka = s.kafka_anonymous(lagging).await;
+            let native = s.native_anonymous(lagging, 1).await;
             let admin = s.native_anonymous(other, 0).await;
             admin.login(&plain(ADMIN)).await.unwrap();
             admin.call_node(&request).await.unwrap();
@@ -263,8 +270,8 @@ fn the_local_token_works_only_from_the_nodes_machine_and_the_probe_token_only_re
     run(10, Setup { is_started: false, ..Setup::default() }, |s| async move {
         for local_addresses in [vec![], vec![s.cluster.outside().ip()]] {
             let is_local = !local_addresses.is_empty();
-            let (local_token, probe_tokens) =
-                (Some("local".to_owned()), std::sync::Arc::new(vec!["probe".to_owned()]).into());
+            let local_token = Some("local".to_owned());
+            let probe_tokens = std::sync::Arc::new(vec!["probe".to_owned()]).into();
             let login = LoginConfig { local_token, probe_tokens, local_addresses, ..LoginConfig::default() };
             s.start_with(1, |config| config.security = Some(simulated::security(login)));
             s.wait_ready().await;

@@ -92,7 +92,8 @@ fn a_power_loss_between_formatting_and_the_first_user_never_leaves_an_open_node(
     run(2, Setup { is_started: false, ..Setup::default() }, |s| async move {
         let is_interrupted_at = async |path: &str, changes| {
             s.start(1);
-            let (process, machine) = (s.process(1), s.machine(1).clone());
+            let process = s.process(1);
+            let machine = s.machine(1).clone();
             process.at_change(DiskTrigger { path: path.to_owned(), changes, polls: 0 }, move || {
                 machine.cut_power()
             });
@@ -258,7 +259,8 @@ impl BackupSource for Source {
 
 /// Backs node 1 up to the disk of another machine.
 async fn back_up_to(s: &Secured, id: u32) {
-    let (config, source) = (NodeConfig { security: None, ..s.config(id) }, s.native_address(1));
+    let config = NodeConfig { security: None, ..s.config(id) };
+    let source = s.native_address(1);
     let copy = move |backend: MemHost| async move {
         let client = NativeClient::connect_secure(&backend, source, 0).await;
         client.login(&credentials_of(ADMIN)).await.unwrap();

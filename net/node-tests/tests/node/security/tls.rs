@@ -46,7 +46,8 @@ async fn restart_with_tls(s: &Secured, mode: SecurityMode) -> Authority {
     let issued = authority.node(&[&s.machine(1).ip().to_string()], now()).unwrap();
     let tls =
         NodeTls::new(&pem(authority.certificate_pem()), &pem(issued.certificate), &pem(issued.key), now());
-    let (local_token, local_addresses) = (Some(LOCAL_TOKEN.to_owned()), vec![s.cluster.outside().ip()]);
+    let local_token = Some(LOCAL_TOKEN.to_owned());
+    let local_addresses = vec![s.cluster.outside().ip()];
     let login = LoginConfig { local_token, local_addresses, ..LoginConfig::default() };
     let security = NodeSecurity::new(Some(Arc::new(tls.unwrap())), login);
     s.start_with(1, |config| config.security.as_mut().unwrap().node = Arc::new(security));
@@ -80,7 +81,8 @@ async fn produce_all(stream: &impl Stream, requests: &[(&str, i32)]) -> Vec<(i16
     let value = "v".repeat(700);
     let frames = requests.iter().flat_map(|(topic, partition)| produce(topic, *partition, -1, 1, &value));
     let receive = async {
-        let (mut received, mut results) = (BytesMut::new(), Vec::new());
+        let mut received = BytesMut::new();
+        let mut results = Vec::new();
         while results.len() < requests.len() {
             let Some(response) = client::next_response(&mut received) else {
                 received.reserve(4096);
@@ -181,7 +183,8 @@ fn a_plaintext_login_is_refused_while_enforcing_and_its_password_is_not_checked(
         local.call_node(&SetSecurityModeRequest { mode: SecurityMode::Enforce }).await.unwrap();
         let counters = &s.security(1).counters;
         let checked = || (counters.logins.get(), counters.login_failures.get());
-        let (before, right) = (checked(), Credentials::plain(ADMIN, password_of(ADMIN)));
+        let before = checked();
+        let right = Credentials::plain(ADMIN, password_of(ADMIN));
         let refusal = older.login(&right).await.unwrap_err();
         assert_eq!(refusal.message, format!("{} in the handshake", codes::ILLEGAL_SASL_STATE));
         for credentials in [right, Credentials::plain(ADMIN, "wrong"), credentials_of(ADMIN)] {

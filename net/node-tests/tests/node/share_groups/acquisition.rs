@@ -151,7 +151,8 @@ fn a_record_that_crashes_its_members_is_delivered_without_records_of_other_parti
             assert_eq!(fixture.member(TOPIC).await.acquire(9, 1_000).await, [(0, 0, 0, deliveries)]);
         }
         fixture.sleep_ms(100).await;
-        let (mut member, mut alone) = (fixture.member(TOPIC).await, 0);
+        let mut member = fixture.member(TOPIC).await;
+        let mut alone = 0;
         for _ in 0..4 {
             for partition in 1..4 {
                 fixture.produce(partition, 1).await;
@@ -185,7 +186,8 @@ fn turning_the_queue_setting_on_or_off_loses_no_record() {
 fn a_delayed_record_is_delivered_when_it_is_due_or_the_delay_is_removed() {
     on_a_node(|fixture| async move {
         fixture.create(2, &[QUEUE[0], ("queue.delay.ms", "3000")]).await;
-        let (mut member, began) = (fixture.member(TOPIC).await, fixture.backend.now());
+        let mut member = fixture.member(TOPIC).await;
+        let began = fixture.backend.now();
         for _ in 0..3 {
             fixture.produce(0, 2).await;
             fixture.sleep_ms(500).await;

@@ -140,7 +140,8 @@ impl Member {
     /// Acquires records. Returns the partition, first and last offset, and delivery count of each range.
     pub(crate) async fn acquire(&mut self, records_max: i32, wait_ms: i32) -> Vec<(i32, i64, i64, i16)> {
         let request = self.next().with_max_records(records_max).with_max_wait_ms(wait_ms);
-        let (response, mut acquired) = (self.call(request).await, Vec::new());
+        let response = self.call(request).await;
+        let mut acquired = Vec::new();
         assert_eq!(response.error_code, 0);
         for part in response.responses.iter().flat_map(|topic| &topic.partitions) {
             assert_eq!(part.error_code, 0, "{:?}", part.error_message);

@@ -33,7 +33,8 @@ impl Fixture {
 
     /// All values that a share group acquires.
     pub(super) async fn shared(&self, group: &str) -> Vec<String> {
-        let (topic, mut all) = (TopicId(self.kafka.topic("t").await.topics[0].topic_id), Vec::new());
+        let topic = TopicId(self.kafka.topic("t").await.topics[0].topic_id);
+        let mut all = Vec::new();
         for member in ["a", "b", "c", "d"] {
             let request = share_fetch(group, topic).with_member_id(Some(text(member))).with_max_wait_ms(100);
             for part in
@@ -163,9 +164,9 @@ fn a_transaction_ends_on_a_full_disk() {
 fn a_directory_keeps_its_format_until_the_first_transactional_producer() {
     on_node(&[], async |node| {
         log::capture();
-        let (absent, upgrades) = (Producer { id: 1, epoch: 0, ..Producer::named("a") }, || {
-            log::take().iter().filter(|line| format!("{line:?}").contains("on-disk format")).count()
-        });
+        let absent = Producer { id: 1, epoch: 0, ..Producer::named("a") };
+        let upgrades =
+            || log::take().iter().filter(|line| format!("{line:?}").contains("on-disk format")).count();
         assert_eq!(
             [node.code(5, absent.end(false)).await, node.code(12, absent.produce("t", "k", "v")).await],
             [INVALID_PRODUCER_ID_MAPPING, INVALID_PRODUCER_ID_MAPPING]

@@ -16,7 +16,8 @@ fn an_open_transaction_at_offset_zero_is_hidden_across_a_restart_and_another_con
         assert_eq!((node.ends().await, node.fetch(1, 0, 1).await.records.unwrap().len()), ([0, 1], 0));
         assert_eq!(values(&node.fetch(0, 0, 1).await.records.unwrap()), ["open"]);
         let waiting = fetch(&["t"], 0).with_isolation_level(1).with_max_wait_ms(20_000);
-        let (consumer, began) = (node.nodes.kafka_anonymous(1).await, node.nodes.backend.now());
+        let consumer = node.nodes.kafka_anonymous(1).await;
+        let began = node.nodes.backend.now();
         let commit = async {
             node.sleep(1).await;
             node.end(&producer, true).await
@@ -53,7 +54,8 @@ fn an_abandoned_transaction_releases_its_partition_and_its_group_after_a_restart
         node.send(&producer, "abandoned").await;
         assert_eq!(node.code(5, producer.commit_offset("g", "t", 1)).await, 0);
         node.sleep(TIMEOUT_SECONDS / 2).await;
-        let (node, stable) = (node.restart().await, || committed("g", Some("t")).with_require_stable(true));
+        let node = node.restart().await;
+        let stable = || committed("g", Some("t")).with_require_stable(true);
         assert_eq!(
             [node.code(9, stable()).await, node.code(9, committed("g", Some("t"))).await],
             [UNSTABLE_OFFSET_COMMIT, 0]
@@ -68,7 +70,8 @@ fn an_abandoned_transaction_releases_its_partition_and_its_group_after_a_restart
 #[test]
 fn a_former_member_cannot_add_offsets() {
     on_node(&[], async |node| {
-        let (producer, joined) = (node.producer("a").await, call(&node.kafka, 3, &join("g")).await);
+        let producer = node.producer("a").await;
+        let joined = call(&node.kafka, 3, &join("g")).await;
         let current = producer
             .commit_offset("g", "t", 1)
             .with_member_id(joined.member_id)
@@ -177,7 +180,9 @@ fn ids_and_timeouts_past_their_limits_are_refused_and_unused_ids_expire() {
 fn a_fetch_of_any_batch_knows_its_fate_from_the_cache_the_index_and_a_rebuilt_index() {
     on_node(&[], async |mut node| {
         let producers = [node.producer("a").await, node.producer("b").await, node.producer("long").await];
-        let (mut rng, mut open, mut fates) = (Rng::new(7), [const { Vec::new() }; 3], Vec::new());
+        let mut rng = Rng::new(7);
+        let mut open = [const { Vec::new() }; 3];
+        let mut fates = Vec::new();
         for step in 0..603 {
             let index = if step % 200 < 3 { step % 200 } else { rng.index(2) };
             open[index].push(node.ends().await[1] as u64);

@@ -103,7 +103,8 @@ fn a_time_to_live_waits_for_an_open_transaction() {
 #[test]
 fn a_commit_past_an_open_transaction_deletes_its_records_only_after_it_ends() {
     on_node(&[("queue", "true")], async |node| {
-        let (open, owner) = (node.three_transactions().await, node.producer("b").await);
+        let open = node.three_transactions().await;
+        let owner = node.producer("b").await;
         assert_eq!(node.code(3, owner.add_group("t")).await, 0);
         assert_eq!(node.code(3, owner.commit_offset("t", "t", 5)).await, 0);
         node.end(&owner, true).await;

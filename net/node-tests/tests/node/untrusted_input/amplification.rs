@@ -17,8 +17,10 @@ fn with_long_pipelines() -> NodeConfig {
 
 /// Sends a request `count` times and reads nothing for a second; then expects every reply. Returns the peak of memory.
 async fn peak_of_pipeline(backend: &MemHost, count: usize, frame: &Bytes) -> isize {
-    let (raw, frames) = (Rc::new(RawClient::handshaken(backend, 0).await), frame.repeat(count));
-    let (before, sender) = (allocator::live_bytes(), raw.clone());
+    let raw = Rc::new(RawClient::handshaken(backend, 0).await);
+    let frames = frame.repeat(count);
+    let before = allocator::live_bytes();
+    let sender = raw.clone();
     let sent = backend.spawn(async move { sender.send(frames).await.unwrap() });
     backend.sleep(SECOND).await;
     for _ in 0..count {
@@ -88,7 +90,8 @@ fn a_pipeline_of_one_byte_fetches_reads_few_batches_at_once() {
         let peak = peak_of_pipeline(&backend, 300, &frame).await;
         assert!(peak < 6 << 20, "{peak} bytes");
 
-        let (raw, before) = (RawClient::handshaken(&backend, 0).await, allocator::live_bytes());
+        let raw = RawClient::handshaken(&backend, 0).await;
+        let before = allocator::live_bytes();
         raw.send(frame.repeat(300)).await.unwrap();
         backend.sleep(SECOND).await;
         drop(raw);
@@ -120,7 +123,8 @@ fn large_requests_that_wait_are_not_all_read() {
         let mut frames = BytesMut::new();
         encode_opening(0, &HelloRequest::following("test", None), &mut frames).unwrap();
         frames.extend_from_slice(&request(0, &take).repeat(100));
-        let (raw, before) = (RawClient::connect(&backend).await, allocator::live_bytes());
+        let raw = RawClient::connect(&backend).await;
+        let before = allocator::live_bytes();
         assert!(!raw.send_within(frames.freeze(), 3 * SECOND).await, "all requests were read");
         let peak = allocator::peak_bytes() - before;
         assert!(peak < 4 << 20, "{peak} bytes");
@@ -135,7 +139,8 @@ fn subscriptions_with_one_byte_of_credit_read_few_batches_at_once() {
             request(0, &SubscribeRequest { group: raft_group, handle, offset: Offset(0), credit_bytes: 1 })
         };
         let frames: Vec<Bytes> = (0..300).map(subscribe).collect();
-        let (raw, before) = (RawClient::handshaken(&backend, 0).await, allocator::live_bytes());
+        let raw = RawClient::handshaken(&backend, 0).await;
+        let before = allocator::live_bytes();
         raw.send(frames.concat()).await.unwrap();
         backend.sleep(3 * SECOND).await;
         let peak = allocator::peak_bytes() - before;
@@ -154,7 +159,8 @@ fn producers_that_go_silent_within_a_frame_delay_no_other() {
             silent.last().unwrap().send(frame.slice(..100)).await.unwrap();
         }
         backend.sleep(SECOND).await;
-        let (client, began) = (NativeClient::connect(&backend, 0).await, backend.now());
+        let client = NativeClient::connect(&backend, 0).await;
+        let began = backend.now();
         client
             .call(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(500_000) })
             .await

@@ -72,8 +72,8 @@ async fn kafka(client: &KafkaClient, batch: &Bytes) -> i16 {
 #[test]
 fn a_broken_payload_or_a_false_count_is_refused_on_both_protocols() {
     attack_with(with_kafka(), 30, |backend, raft_group| async move {
-        let (client, kafka_client) =
-            (NativeClient::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
+        let client = NativeClient::connect(&backend, 0).await;
+        let kafka_client = KafkaClient::connect(&backend).await;
         for (index, codec) in CODECS.into_iter().enumerate() {
             let payload = payload(codec, 1_000);
             for broken in [wrap(codec, 1, b"not compressed at all"), wrap(codec, 2_000_000_000, &payload)] {
@@ -101,8 +101,8 @@ fn a_broken_payload_or_a_false_count_is_refused_on_both_protocols() {
 #[test]
 fn control_batches_and_batches_of_no_transaction_are_refused_on_both_protocols() {
     attack_with(with_kafka(), 31, |backend, raft_group| async move {
-        let (client, kafka_client) =
-            (NativeClient::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
+        let client = NativeClient::connect(&backend, 0).await;
+        let kafka_client = KafkaClient::connect(&backend).await;
         let mut builder = BatchBuilder::new(1_000, Compression::None).unwrap();
         builder.append(UnixMillis(1_000), None, Some(b"value"), &[]).unwrap();
         builder.set_sequence(Sequence { producer_id: ProducerId(0), producer_epoch: 0, base_sequence: 0 });
@@ -128,8 +128,8 @@ fn control_batches_and_batches_of_no_transaction_are_refused_on_both_protocols()
 #[test]
 fn the_topic_setting_turns_validation_off_and_stored_batches_stay_readable() {
     attack_with(with_kafka(), 32, |backend, raft_group| async move {
-        let (client, kafka_client) =
-            (NativeClient::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
+        let client = NativeClient::connect(&backend, 0).await;
+        let kafka_client = KafkaClient::connect(&backend).await;
         let set = async |value: &str| {
             let settings = vec![(SETTING.into(), value.into())];
             client.call(&AlterTopicRequest { name: "orders".into(), settings }).await.unwrap();

@@ -164,8 +164,8 @@ fn a_subscriber_that_never_reads_blocks_only_itself() {
         poor.call(&SubscribeRequest { group: raft_group, handle: 1, offset: Offset(0), credit_bytes: 1 })
             .await
             .unwrap();
-        let (reader, producer) =
-            (NativeClient::connect(&backend, 0).await, NativeClient::connect(&backend, 0).await);
+        let reader = NativeClient::connect(&backend, 0).await;
+        let producer = NativeClient::connect(&backend, 0).await;
         reader
             .call(&SubscribeRequest {
                 group: raft_group,

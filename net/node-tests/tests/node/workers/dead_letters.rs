@@ -17,8 +17,9 @@ async fn create_dead_letter_topic(backend: &MemHost, settings: &[(&str, &str)]) 
 /// The timestamp and the value's length of each dead letter.
 async fn letters(backend: &MemHost) -> Vec<(i64, usize)> {
     let (raft_group, shard) = place(&*NativeClient::connect(backend, 0).await, "dlq.jobs").await;
-    let (connection, mut found, mut scratch) =
-        (NativeClient::connect(backend, shard).await, Vec::new(), Vec::new());
+    let connection = NativeClient::connect(backend, shard).await;
+    let mut found = Vec::new();
+    let mut scratch = Vec::new();
     loop {
         let offset = Offset(found.len() as u64);
         let fetch = FetchRequest { group: raft_group, offset, bytes_max: 1, wait_ms: 0, bytes_min: 0 };
@@ -48,7 +49,8 @@ fn a_topic_that_a_client_created_keeps_old_and_large_dead_letters_indefinitely()
         |backend| async move {
             let queue = queue(&backend, &[], 0).await;
             create_dead_letter_topic(&backend, &[]).await;
-            let (old, worker) = (backend.wall_ms() - 8 * DAY_MS, Worker::new(&backend, queue, 1).await);
+            let old = backend.wall_ms() - 8 * DAY_MS;
+            let worker = Worker::new(&backend, queue, 1).await;
             let large = vec![7; 4000];
             for value in [b"old", &large[..]] {
                 produce_at(&backend, queue, old, Compression::None, &[value]).await.unwrap();

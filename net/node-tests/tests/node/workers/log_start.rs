@@ -57,7 +57,8 @@ fn only_unfinished_records_count_towards_the_size_limit() {
     for (jobs, job_bytes) in [(10, 1000), (100, 5000)] {
         on_a_node(&MemWorld::new(), move |backend| async move {
             let queue = queue(&backend, &[("retention.bytes", &(jobs * job_bytes).to_string())], 0).await;
-            let (value, worker) = (vec![7; job_bytes as usize], Worker::new(&backend, queue, 1).await);
+            let value = vec![7; job_bytes as usize];
+            let worker = Worker::new(&backend, queue, 1).await;
             let fill = async || {
                 let mut count = 0;
                 while produce_at(&backend, queue, 1000, Compression::None, &[&value]).await.is_ok() {
@@ -104,7 +105,8 @@ fn after_a_repair_workers_get_every_remaining_record_and_no_lost_offset() {
 
         on_a_node(&world, move |backend| async move {
             let queue = place(&*NativeClient::connect(&backend, 0).await, "jobs").await;
-            let (worker, mut done) = (Worker::new(&backend, queue, 1).await, Vec::new());
+            let worker = Worker::new(&backend, queue, 1).await;
+            let mut done = Vec::new();
             loop {
                 let taken = worker.acquire(4, 100).await;
                 if taken.lent.is_empty() {

@@ -263,7 +263,8 @@ fn a_job_that_the_end_of_the_order_has_unblocked_does_not_expire_with_the_next_l
 #[test]
 fn an_invalid_due_time_is_refused_with_every_codec() {
     with_jobs(&MemWorld::new(), &[SCHEDULED, ("compression.validation.enable", "false")], async |jobs| {
-        let (far, long) = (jobs.after(32 * 86_400_000).unwrap(), "1".repeat(40_000));
+        let far = jobs.after(32 * 86_400_000).unwrap();
+        let long = "1".repeat(40_000);
         for codec in CODECS {
             for due in [
                 "",
@@ -347,7 +348,8 @@ fn reminders_do_not_fill_a_bounded_queue_and_outlast_the_finished_jobs_around_th
                     jobs.settle(offset, Verdict::Accept).await;
                 }
             }
-            let (mut offset, mut stored) = (Offset(0), 0);
+            let mut offset = Offset(0);
+            let mut stored = 0;
             loop {
                 let fetch = FetchRequest {
                     group: jobs.place.0,
@@ -358,7 +360,8 @@ fn reminders_do_not_fill_a_bounded_queue_and_outlast_the_finished_jobs_around_th
                 };
                 let batches = jobs.worker.connection.call(&fetch).await.unwrap().batches;
                 let Some(last) = Batches::new(&batches).last() else { break };
-                (offset, stored) = (last.next_offset(), stored + batches.len());
+                offset = last.next_offset();
+                stored = stored + batches.len();
             }
             assert!((1..BOUND).contains(&stored), "{stored}");
         });

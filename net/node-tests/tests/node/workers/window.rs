@@ -26,7 +26,8 @@ fn an_unfinished_job_takes_one_place_in_the_window_also_after_a_restart() {
     let world = MemWorld::new();
     on_a_node(&world, |backend| async move {
         let queue = queue(&backend, &[], 1).await;
-        let (slow, worker) = (Worker::new(&backend, queue, 1).await, Worker::new(&backend, queue, 2).await);
+        let slow = Worker::new(&backend, queue, 1).await;
+        let worker = Worker::new(&backend, queue, 2).await;
         assert_eq!(slow.acquire_one(0).await, Some((0, 1)));
         produce_two_windows(&backend, queue).await;
         assert_eq!(drain(&worker, Verdict::Accept).await, 2 * WINDOW);

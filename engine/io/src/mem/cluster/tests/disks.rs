@@ -18,7 +18,8 @@ fn one_disk_hangs_or_is_full_and_the_others_go_on() {
             let written = Rc::new([Cell::new(0), Cell::new(0), Cell::new(0)]);
             let refused = Rc::new(Cell::new(0));
             for (number, machine) in machines.iter().enumerate() {
-                let (written, refused) = (Rc::clone(&written), Rc::clone(&refused));
+                let written = Rc::clone(&written);
+                let refused = Rc::clone(&refused);
                 start(machine, move |backend| async move {
                     let file = open(&backend, "/f").await;
                     for block in 0.. {
@@ -84,7 +85,8 @@ fn each_machine_has_clocks_of_its_own() {
             for machine in [&a, &b, &c] {
                 let read = Rc::clone(&read);
                 let process = start(machine, |backend| async move {
-                    let (start, wall) = (backend.now(), backend.wall_ms());
+                    let start = backend.now();
+                    let wall = backend.wall_ms();
                     backend.sleep(Duration::from_secs(1000)).await;
                     read.borrow_mut().push((
                         start,
@@ -131,7 +133,8 @@ fn a_block_being_overwritten_with_other_bytes_is_not_durable() {
         write(&backend, &file, 0, 1, Durability::Durable).await.unwrap();
         let is_durable = || backend.world().is_durable("/f", 0..BLOCK).unwrap();
         for (byte, meanwhile) in [(1, true), (2, false), (2, true)] {
-            let (task, same) = (backend.clone(), file.clone());
+            let task = backend.clone();
+            let same = file.clone();
             let overwrite =
                 backend.spawn(async move { write(&task, &same, 0, byte, Durability::Durable).await });
             backend.sleep(Duration::from_micros(10)).await;

@@ -45,7 +45,8 @@ struct Node {
 impl Node {
     /// Checks that an acked byte is durable at this moment.
     fn check_ack(&self, byte: u8) {
-        let (disk, at) = (self.machine.world(), u64::from(byte) * BLOCK);
+        let disk = self.machine.world();
+        let at = u64::from(byte) * BLOCK;
         let name = self.machine.name();
         assert!(
             disk.is_durable("/log", at..at + BLOCK).unwrap(),
@@ -82,8 +83,10 @@ async fn ask(stream: &MemStream, byte: u8) -> io::Result<bool> {
 fn inject_fault(backend: &MemBackend, cluster: &MemCluster, nodes: &[Rc<Node>]) {
     let draw = |end: usize| (backend.entropy() % end as u64) as usize;
     let place = draw(nodes.len());
-    let (node, other) = (&nodes[place], &nodes[(place + 1) % nodes.len()]);
-    let (machine, process) = (&node.machine, node.process.borrow());
+    let node = &nodes[place];
+    let other = &nodes[(place + 1) % nodes.len()];
+    let machine = &node.machine;
+    let process = node.process.borrow();
     match draw(10) {
         0 => process.kill(),
         1 => machine.cut_power(),
@@ -176,7 +179,8 @@ fn three_machines_keep_acked_data_and_recover() {
     for seed in 0..100 {
         let cluster = MemCluster::new();
         cluster.set_event_log(true);
-        let (machines, shared) = (three(&cluster), cluster.clone());
+        let machines = three(&cluster);
+        let shared = cluster.clone();
         let _last = PrintLogOnPanic { seed, cluster: cluster.clone() };
         cluster
             .run(seed, move |backend| script(backend, shared, machines))

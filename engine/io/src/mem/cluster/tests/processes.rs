@@ -23,7 +23,8 @@ fn a_killed_process_keeps_its_writes_frees_its_ports_and_closes_its_connections(
     };
     cluster
         .run(1, move |backend| async move {
-            let (first, other) = (start(&a, main), start(&b, echo));
+            let first = start(&a, main);
+            let other = start(&b, echo);
             backend.sleep(ms(10)).await;
             let quiet = backend.connect(a.address(PORT)).await.unwrap();
             let unread = backend.connect(a.address(PORT)).await.unwrap();
@@ -209,7 +210,8 @@ fn peers_of_a_machine_without_power_get_silence_and_a_reset_after_its_reboot() {
             start(&a, echo);
             backend.sleep(ms(10)).await;
             let connect = || backend.connect(a.address(PORT));
-            let (idle, busy) = (connect().await.unwrap(), connect().await.unwrap());
+            let idle = connect().await.unwrap();
+            let busy = connect().await.unwrap();
             a.cut_power();
             assert!(is_silent(&backend, &idle).await);
             send(&busy, b"hello?").await.unwrap();
@@ -237,7 +239,8 @@ fn triggers_fire_after_the_change_that_they_name() {
     cluster
         .run(7, move |backend| async move {
             let main = |backend: MemBackend| async move {
-                let (log, other) = (open(&backend, "/log").await, open(&backend, "/other").await);
+                let log = open(&backend, "/log").await;
+                let other = open(&backend, "/other").await;
                 for block in 0..6 {
                     write(&backend, &other, block, 1, Durability::Durable).await.unwrap();
                     write(&backend, &log, block, 1, Durability::Durable).await.unwrap();

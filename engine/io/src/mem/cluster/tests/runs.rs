@@ -152,7 +152,8 @@ fn disks_and_time_carry_over_to_the_next_run() {
     let [a, _, _] = three(&cluster);
     let mut walls = Vec::new();
     for seed in 0..2 {
-        let (machine, wall) = (a.clone(), Rc::new(Cell::new(0)));
+        let machine = a.clone();
+        let wall = Rc::new(Cell::new(0));
         let shared = Rc::clone(&wall);
         cluster
             .run(seed, move |backend| async move {

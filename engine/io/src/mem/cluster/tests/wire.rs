@@ -23,7 +23,8 @@ fn a_machine_is_reached_only_by_its_own_address() {
     cluster
         .run(1, move |backend| async move {
             start(&a, echo);
-            let (own, other) = (b.address(PORT), a.address(PORT));
+            let own = b.address(PORT);
+            let other = a.address(PORT);
             start(&b, move |backend| async move {
                 let inner = backend.listen(([127, 0, 0, 1], PORT).into()).await.unwrap();
                 let foreign = backend.listen(other).await.err().map(|e| e.kind());
@@ -59,7 +60,8 @@ fn a_one_way_cut_holds_one_direction_until_it_is_healed_and_others_go_on() {
     let wire = cluster.clone();
     cluster
         .run(2, move |backend| async move {
-            let (from_a, to_b) = (a.clone(), b.address(PORT));
+            let from_a = a.clone();
+            let to_b = b.address(PORT);
             start(&b, echo);
             backend.sleep(ms(10)).await;
             let cut = wire.clone();
@@ -122,9 +124,10 @@ fn a_slow_link_delays_bytes_and_keeps_their_order() {
             start(&a, echo);
             start(&b, echo);
             backend.sleep(ms(10)).await;
-            let (slow, fast) =
-                (backend.connect(a.address(PORT)).await, backend.connect(b.address(PORT)).await);
-            let (slow, fast) = (slow.unwrap(), fast.unwrap());
+            let slow = backend.connect(a.address(PORT)).await;
+            let fast = backend.connect(b.address(PORT)).await;
+            let slow = slow.unwrap();
+            let fast = fast.unwrap();
             let link = Link { delay: ms(100), spread: ms(50), ..Link::default() };
             wire.set_link(&wire.outside(), &a, link);
             let begin = backend.now();
@@ -156,9 +159,10 @@ fn a_reset_between_two_machines_spares_all_others() {
             start(&a, echo);
             start(&b, echo);
             backend.sleep(ms(10)).await;
-            let (hit, spared) =
-                (backend.connect(a.address(PORT)).await, backend.connect(b.address(PORT)).await);
-            let (hit, spared) = (hit.unwrap(), spared.unwrap());
+            let hit = backend.connect(a.address(PORT)).await;
+            let spared = backend.connect(b.address(PORT)).await;
+            let hit = hit.unwrap();
+            let spared = spared.unwrap();
             send(&hit, b"on its way").await.unwrap();
             wire.reset_connections(&wire.outside(), &a);
             assert_eq!(receive(&hit, 1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);

@@ -8,7 +8,8 @@ use flumen_model::Code;
 /// Writes batches 0 to 2, and crashes `polls` polls after batch 3 first changes `path`. Returns whether the
 /// middle of batch 3 is on disk, whether it was acknowledged, and how many batches are recovered.
 fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
-    let (world, (ack, acked)) = (MemWorld::new(), mpsc::channel());
+    let world = MemWorld::new();
+    let (ack, acked) = mpsc::channel();
     let main = move |backend: MemBackend| async move {
         let fixture = Fixture::warm(&backend, initial_point()).await;
         fixture.produce(1, 2..3).await;
@@ -34,7 +35,8 @@ fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
     let (sender, received) = mpsc::channel();
     run(&world, 2, move |backend| async move {
         let fixture = Fixture::again(&backend).await;
-        let (stored, end) = (fixture.stored(0).await, fixture.log.high_watermark().0);
+        let stored = fixture.stored(0).await;
+        let end = fixture.log.high_watermark().0;
         assert!(stored == bytes_of(1, 0..end));
         // The blocks after the end can be written again.
         fixture.produce(2, end..end + 3).await;

@@ -8,7 +8,8 @@ fn a_crash_at_any_step_leaves_the_old_or_the_new_segments() {
     let before = with_three_segments(|_| async {});
     let mut outcomes = Vec::new();
     for changes in 1.. {
-        let (world, (done, finished)) = (before.copy(), mpsc::channel());
+        let world = before.copy();
+        let (done, finished) = mpsc::channel();
         let main = move |backend: MemBackend| async move {
             Fixture::restarted(&backend).await.compact(0..12, &KEPT).await;
             done.send(()).expect("the test waits");
@@ -20,7 +21,8 @@ fn a_crash_at_any_step_leaves_the_old_or_the_new_segments() {
         after_restart(&world, move |fixture| async move {
             fixture.clean_up().await;
             fixture.verify().await;
-            let (offsets, files) = (fixture.offsets().await, fixture.files());
+            let offsets = fixture.offsets().await;
+            let files = fixture.files();
             let is_new = offsets == KEPT;
             assert!(is_new || offsets == ALL, "change {changes}: {offsets:?}");
             assert!(
@@ -39,7 +41,8 @@ fn a_crash_at_any_step_leaves_the_old_or_the_new_segments() {
 
 /// Corrupts the newest `count` checkpoints that list the fixture's current segments.
 fn corrupt_checkpoints(fixture: &Fixture, count: usize) {
-    let (world, state) = (fixture.backend.world(), fixture.segments().state().encode());
+    let world = fixture.backend.world();
+    let state = fixture.segments().state().encode();
     let writes = world.written().into_iter().filter(|(path, _)| path.starts_with(spec().journal_spec().dir));
     let checkpoints =
         writes.filter(|(_, range)| range.end - range.start < 20_000).filter_map(|(path, range)| {
@@ -119,7 +122,8 @@ fn a_replaced_file_stays_while_it_has_an_uncommitted_batch() {
 #[test]
 fn a_replacement_uses_the_reserve_of_a_full_disk() {
     with_three_segments(|fixture| async move {
-        let (world, reserve) = (fixture.backend.world(), spec().dir.join("reserve"));
+        let world = fixture.backend.world();
+        let reserve = spec().dir.join("reserve");
         let has_reserve = || world.files().iter().any(|(path, _)| *path == reserve);
         world.set_free_space(Some(0));
         assert_eq!(code(fixture.swap(0..12, &KEPT, cleaner(12)).await), Some(Code::DiskFull));
@@ -170,7 +174,8 @@ fn a_corrupt_segment_is_repaired_by_a_replacement() {
     let world = with_three_segments(|fixture| async move { fixture.compact(0..12, &KEPT).await });
     world.corrupt(dir().join("00000000000000000001.1.log"), 100, 1).expect("it exists");
     after_restart(&world, |fixture| async move {
-        let (segments, budget) = (fixture.segments(), fixture.shard.budget());
+        let segments = fixture.segments();
+        let budget = fixture.shard.budget();
         assert_eq!(code(fixture.read_once(0).await), Some(Code::Corrupt));
         segments.mark_for_rewrite(
             &segments.find_corruption(&fixture.backend, budget, Offset(0)).await.expect("found"),

@@ -16,7 +16,8 @@ pub(super) fn share(members: &[MemberSpec<'_>], partitions: &PartitionCounts) ->
         let subscribers: Vec<usize> =
             order.iter().copied().filter(|&at| members[at].topics.contains(topic)).collect();
         let Some(each) = (*count as usize).checked_div(subscribers.len()) else { continue };
-        let (larger, mut next) = (*count as usize % subscribers.len(), 0);
+        let larger = *count as usize % subscribers.len();
+        let mut next = 0;
         for (place, at) in subscribers.into_iter().enumerate() {
             let end = next + each + usize::from(place < larger);
             assignments[at].extend((next..end).map(|number| (*topic, PartitionNumber(number as u32))));

@@ -40,7 +40,8 @@ fn first(assignor: Assignor, counts: &[u32], members: &[Case<'_>]) -> Vec<Vec<u3
 
 #[test]
 fn range_assignments_match_kafka() {
-    let (both, second) = (&[1, 2][..], &[2][..]);
+    let both = &[1, 2][..];
+    let second = &[2][..];
     assert_eq!(
         assignments(Assignor::Range, &[3, 3], &[(both, &[]), (both, &[])]),
         [vec![(1, 0), (1, 1), (2, 0), (2, 1)], vec![(1, 2), (2, 2)]]

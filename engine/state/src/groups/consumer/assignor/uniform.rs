@@ -37,13 +37,15 @@ fn kept(
 fn assign_homogeneous(members: &[MemberSpec<'_>], partitions: &PartitionCounts) -> Vec<PartitionSet> {
     let topics = members[0].topics.iter().filter_map(|topic| partitions.get_key_value(topic));
     let total: usize = topics.clone().map(|(_, count)| *count as usize).sum();
-    let (each, mut larger) = (total / members.len(), total % members.len());
+    let each = total / members.len();
+    let mut larger = total % members.len();
     let (kept, taken) = kept(members, partitions);
     // The remainder goes first to members that already have more than the minimum.
     let mut sizes = vec![each; members.len()];
     for (size, kept) in sizes.iter_mut().zip(&kept) {
         if larger > 0 && kept.len() > each {
-            (*size, larger) = (each + 1, larger - 1);
+            *size = each + 1;
+            larger = larger - 1;
         }
     }
     for size in sizes.iter_mut().rev().filter(|size| **size == each).take(larger) {

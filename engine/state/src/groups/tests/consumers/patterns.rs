@@ -54,7 +54,8 @@ fn patterns_have_the_syntax_of_re2() {
 
 #[test]
 fn a_list_of_thousands_of_names_is_matched_in_slices_and_survives_a_restart() {
-    let (mut node, names) = (Node::new(), names(3000));
+    let mut node = Node::new();
+    let names = names(3000);
     let mut topics = Topics::of(&mut node, &[("other", 1)]);
     names.iter().step_by(100).for_each(|name| topics.create(&mut node, name, 1));
     let call = node.consumer_heartbeat(by_pattern(&names.join("|")));

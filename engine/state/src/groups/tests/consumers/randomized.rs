@@ -86,7 +86,8 @@ impl Simulation {
         if let Some(pending_assignment) = self.clients[number].pending_assignment.take() {
             self.commit(number);
             let client = &mut self.clients[number];
-            (client.reads, client.sends_owned) = (pending_assignment, true);
+            client.reads = pending_assignment;
+            client.sends_owned = true;
             self.check();
             return;
         }
@@ -96,7 +97,8 @@ impl Simulation {
             1 | 2 => self.leave(number, random),
             3 => {
                 let client = &mut self.clients[number];
-                (client.choice, client.sends_all_fields) = (random / 24, true);
+                client.choice = random / 24;
+                client.sends_all_fields = true;
                 self.send_heartbeat(number);
             }
             4..8 => self.commit(number),
@@ -106,8 +108,10 @@ impl Simulation {
 
     fn receive(&mut self, number: usize, response: HeartbeatResponse) {
         let client = &mut self.clients[number];
-        (client.waits, client.epoch) = (None, response.epoch);
-        (client.sends_all_fields, client.sends_owned) = (false, false);
+        client.waits = None;
+        client.epoch = response.epoch;
+        client.sends_all_fields = false;
+        client.sends_owned = false;
         if let Some(assigned) = response.assigned.map(apart) {
             client.pending_assignment = (assigned != client.reads).then_some(assigned);
         }
@@ -115,10 +119,12 @@ impl Simulation {
 
     fn refused(&mut self, number: usize, code: Code) {
         let client = &mut self.clients[number];
-        (client.waits, client.sends_all_fields) = (None, true);
+        client.waits = None;
+        client.sends_all_fields = true;
         match code {
             Code::UnknownMember | Code::FencedMemberEpoch => {
-                (client.epoch, client.reads) = (0, Places::new());
+                client.epoch = 0;
+                client.reads = Places::new();
                 client.pending_assignment = None;
             }
             // Fatal for a client, which is then restarted.

@@ -25,7 +25,8 @@ struct Rotation<'a> {
 }
 
 pub(in crate::commands::security) fn run(args: &RotateCaArgs, now: UnixMillis) -> Result<RotationReport> {
-    let (directory, step) = (args.rotation.directory.as_path(), args.rotation.step);
+    let directory = args.rotation.directory.as_path();
+    let step = args.rotation.step;
     if let Some(path) = args.client_folders.iter().find(|path| !path.join(PROFILE).exists()) {
         return Err(refused(format!("{} is not a client folder: it has no {PROFILE}", path.display())));
     }
@@ -59,7 +60,8 @@ pub(in crate::commands::security) fn run(args: &RotateCaArgs, now: UnixMillis) -
 fn choose_cas(args: &RotateCaArgs, now: UnixMillis) -> Result<()> {
     let directory = &args.rotation.directory;
     let (new, authority) = certificate_authority(args.ca.as_deref(), args.ca_key.as_deref(), now)?;
-    let (trusted, old_key) = (Pem::read(&directory.join(CA))?, folder::read(directory, CA_KEY)?);
+    let trusted = Pem::read(&directory.join(CA))?;
+    let old_key = folder::read(directory, CA_KEY)?;
     let old = match &old_key {
         Some(key) => CaBundle::of_key(&trusted, &Pem::new(CA_KEY, key.as_str()))?,
         None => CaBundle::read(&trusted)?,

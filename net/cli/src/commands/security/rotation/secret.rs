@@ -11,7 +11,8 @@ pub(in crate::commands::security) fn run(
     RotateArgs { directory, step }: &RotateArgs,
 ) -> Result<RotationReport> {
     let nodes = Vec::from_iter(folders(directory)?.into_iter().filter(|path| folder::is_node_folder(path)));
-    let (own, accepted) = (secrets(directory, PEER_SECRET)?, secrets(directory, ACCEPTED_SECRETS)?);
+    let own = secrets(directory, PEER_SECRET)?;
+    let accepted = secrets(directory, ACCEPTED_SECRETS)?;
     let differs =
         |name, expected: &[String]| nodes.iter().find(|node| secrets(node, name).as_deref() != Ok(expected));
     let (name, lines) = match (step, &accepted[..]) {

@@ -31,7 +31,8 @@ impl Coverage {
         topic: &TopicMetadata,
         timeout: Duration,
     ) {
-        let (began, mut is_noted) = (Instant::now(), false);
+        let began = Instant::now();
+        let mut is_noted = false;
         for (number, partition) in topic.partitions.iter().enumerate() {
             let Some(&end) = self.0.get(&partition.group) else { continue };
             while began.elapsed() < timeout
@@ -76,7 +77,8 @@ fn find_obstacle(
         )));
     }
     range.start = range.start.max(client.resolve(partition, OffsetSpec::Start)?);
-    let (mut scratch, bytes_max) = (Vec::new(), ORDINARY_BATCH_BYTES_MAX as u32);
+    let mut scratch = Vec::new();
+    let bytes_max = ORDINARY_BATCH_BYTES_MAX as u32;
     while !range.is_empty() {
         if until.is_some_and(|until| Instant::now() > until) {
             return Err(Error::new(Code::Timeout, "the time is up; raise --timeout"));

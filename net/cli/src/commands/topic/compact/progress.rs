@@ -37,7 +37,8 @@ impl PartitionProgress {
     }
 
     fn state(&self, replica: &ReplicaCompaction) -> State {
-        let (state, report) = (State::of(replica), &replica.report);
+        let state = State::of(replica);
+        let report = &replica.report;
         let Some(target) = self.accepted().filter(|_| state != State::Offline) else {
             return if state == State::Idle { State::Waiting } else { state };
         };
@@ -126,15 +127,18 @@ impl Progress {
 
     /// The share of the work that the responding replicas have done, weighted by their size.
     pub(super) fn fraction(&self) -> f64 {
-        let (mut done, mut total) = (0.0, 0.0);
+        let mut done = 0.0;
+        let mut total = 0.0;
         for partition in &self.0 {
             for replica in partition.replicas.iter().filter(|one| one.error.is_empty()) {
-                let (report, weight) = (&replica.report, 1.0 + partition.bytes_before as f64);
+                let report = &replica.report;
+                let weight = 1.0 + partition.bytes_before as f64;
                 let share = match partition.state(replica) {
                     State::Done => 1.0,
                     _ => (report.pass_bytes_done as f64 / report.pass_bytes_total.max(1) as f64).min(1.0),
                 };
-                (done, total) = (done + share * weight, total + weight);
+                done = done + share * weight;
+                total = total + weight;
             }
         }
         done / f64::max(total, 1.0)
@@ -297,7 +301,8 @@ mod tests {
     }
 
     fn target(up_to: u64, error: &str) -> Vec<CompactionTarget> {
-        let (partition, error) = (PartitionNumber(0), error.to_owned());
+        let partition = PartitionNumber(0);
+        let error = error.to_owned();
         vec![CompactionTarget { partition, error, up_to: Offset(up_to), high_watermark: Offset(100) }]
     }
 

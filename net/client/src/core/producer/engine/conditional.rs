@@ -62,7 +62,8 @@ impl ProducerEngine {
         let queue =
             self.queues.values_mut().find(|queue| (&*queue.topic, queue.partition) == (topic, partition));
         let Some(queue) = queue else { return };
-        let (topic, mut failed) = (queue.topic.clone(), Vec::new());
+        let topic = queue.topic.clone();
+        let mut failed = Vec::new();
         queue.send_queue.refuse(&error, &mut failed);
         failed.into_iter().for_each(|one| self.finish(&topic, partition, one));
     }

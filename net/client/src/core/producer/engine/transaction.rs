@@ -82,10 +82,12 @@ impl TransactionState {
     }
 
     fn finish(&mut self, next: ProducerEpoch) {
-        let (offsets, failure) = (std::mem::take(&mut self.offsets), self.failure.take());
+        let offsets = std::mem::take(&mut self.offsets);
+        let failure = self.failure.take();
         let cause = failure.filter(|_| self.phase == Phase::RollingBack);
         self.outcome = Some(cause.map_or(Ok(offsets), |cause| Err(CommitError::Aborted(cause))));
-        (self.phase, self.producer) = (Phase::Idle, next);
+        self.phase = Phase::Idle;
+        self.producer = next;
     }
 }
 

@@ -49,7 +49,8 @@ impl SubscriberEngine {
         }
         if self.member.is_some() || self.has_unsubscribed {
             // Offsets may have been committed there since they were fetched.
-            (self.committed_offsets, self.fetch_offsets_call) = (None, None);
+            self.committed_offsets = None;
+            self.fetch_offsets_call = None;
         }
         self.events.push(id, EventKind::Assigned);
         self.schedule.schedule(id, now);

@@ -63,7 +63,8 @@ impl Commits {
     }
 
     pub(super) fn on_record(&mut self) {
-        (self.is_processing, self.has_progress) = (true, true);
+        self.is_processing = true;
+        self.has_progress = true;
         if self.is_automatic() {
             // The caller's next commit may be days later, at its exit.
             self.loss = None;
@@ -202,7 +203,8 @@ impl SubscriberEngine {
 
     /// Returns false if there is nothing to commit or report.
     fn commit_positions(&mut self, id: Option<CallId>, undone: &[Record], now: Moment) -> bool {
-        let (mut positions, mut missing) = (Vec::new(), Vec::new());
+        let mut positions = Vec::new();
+        let mut missing = Vec::new();
         for (id, part) in self.parts.iter().enumerate() {
             match (part.position, part.route) {
                 _ if part.is_seeking() => missing.push(id),
@@ -263,7 +265,8 @@ impl SubscriberEngine {
     }
 
     fn send_commit(&mut self, id: Option<CallId>, wanted: Vec<(PartId, Offset)>, now: Moment) {
-        let (mut changed, mut positions) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut positions = Vec::new();
         for (part_id, offset) in wanted {
             let part = &self.parts[part_id];
             let Some((_, raft_group)) = part.route.filter(|_| part.committed != Some(offset)) else {

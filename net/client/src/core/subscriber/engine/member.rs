@@ -58,7 +58,8 @@ impl Member {
         let is_new = !self.reads(topic);
         if is_new {
             self.topics.push(topic.to_owned());
-            (self.has_new_topics, self.are_topics_confirmed) = (true, false);
+            self.has_new_topics = true;
+            self.are_topics_confirmed = false;
         }
         is_new
     }
@@ -129,7 +130,8 @@ impl SubscriberEngine {
                 group = self.settings.name,
                 "the consumer group session timed out; the partitions are reassigned to other members"
             );
-            (member.epoch, member.heartbeat) = (0, None);
+            member.epoch = 0;
+            member.heartbeat = None;
             self.lose_all(now);
         }
     }
@@ -174,7 +176,8 @@ impl SubscriberEngine {
         match result.clone().and_then(|body| decode_reply::<HeartbeatRequest>(&body)) {
             _ if member.epoch == LEAVE_EPOCH => {}
             Ok(reply) => {
-                (member.epoch, member.session_expires_at) = (reply.epoch, began.plus(SESSION));
+                member.epoch = reply.epoch;
+                member.session_expires_at = began.plus(SESSION);
                 // A blocking member reads this response one call late, and must not lose another call before
                 // its next heartbeat.
                 member.heartbeat_at = began.plus(Duration::from_millis(reply.again_ms.into()));

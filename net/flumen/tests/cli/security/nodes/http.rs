@@ -66,7 +66,8 @@ impl Https<'_> {
 #[test]
 fn probes_need_no_login_and_metrics_need_tls_and_describe_on_the_cluster() {
     let secured = SecuredNode::start_with(&[HTTP]);
-    let (SecuredNode { node, files }, https) = (&secured, Https::of(&secured));
+    let SecuredNode { node, files } = &secured;
+    let https = Https::of(&secured);
     let admin = basic("admin", &files.admin_password());
     for path in ["/healthz", "/readyz", "/clusterz", "/restartz"] {
         until(path, || (get_plain(https.address, path, "").0, https.get(None, path, "").0) == (200, 200));
@@ -87,7 +88,8 @@ fn probes_need_no_login_and_metrics_need_tls_and_describe_on_the_cluster() {
     node.ok(&["user", "add", "prometheus"]);
     files.run("cert", &["--client", "agent"]);
     let password = std::fs::read_to_string(files.client("prometheus").join("password")).unwrap();
-    let (prometheus, agent) = (basic("prometheus", &password), files.client("agent"));
+    let prometheus = basic("prometheus", &password);
+    let agent = files.client("agent");
     let statuses = || (status(None, &prometheus), status(Some(&agent), ""));
     until("both are known and denied", || statuses() == (403, 403));
     for user in ["prometheus", "CN=agent"] {
@@ -102,7 +104,8 @@ fn probes_need_no_login_and_metrics_need_tls_and_describe_on_the_cluster() {
 
 #[test]
 fn a_bearer_token_gets_the_metrics_if_its_user_may_describe_the_cluster() {
-    let (issuer, jwks) = (TestIssuer::new(1), tempfile::NamedTempFile::new().unwrap());
+    let issuer = TestIssuer::new(1);
+    let jwks = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(jwks.path(), issuer.jwks()).unwrap();
     let secured = SecuredNode::start_with(&[
         HTTP,
@@ -126,7 +129,8 @@ fn a_bearer_token_gets_the_metrics_if_its_user_may_describe_the_cluster() {
 #[test]
 fn a_renewal_under_load_drops_no_connection_and_a_bad_key_changes_nothing() {
     let secured = SecuredNode::start_with(&[HTTP]);
-    let (SecuredNode { node, files }, https) = (&secured, Https::of(&secured));
+    let SecuredNode { node, files } = &secured;
+    let https = Https::of(&secured);
     node.ok(&["topic", "create", "orders"]);
     let load = Load::start(&node.addr.to_string(), Some(&files.admin()), 1);
     // Unlike the producer, it would not reconnect.
@@ -157,7 +161,8 @@ fn a_renewal_under_load_drops_no_connection_and_a_bad_key_changes_nothing() {
 #[test]
 fn the_console_shows_only_what_its_user_may_see_in_every_mode() {
     let secured = SecuredNode::start_with(&[HTTP]);
-    let (SecuredNode { node, files }, https) = (&secured, Https::of(&secured));
+    let SecuredNode { node, files } = &secured;
+    let https = Https::of(&secured);
     for name in ["mine", "secret"] {
         node.ok(&["topic", "create", name]);
         node.produce(&[name], "payload\n");
@@ -218,7 +223,8 @@ fn the_audit_log_names_the_consoles_users_at_any_log_level_and_a_token_brings_it
     ] {
         secured.node.ok(&Vec::from_iter(line.split(' ')));
     }
-    let (https, new) = (Https::of(&secured), TestIssuer::new(2));
+    let https = Https::of(&secured);
+    let new = TestIssuer::new(2);
     std::fs::write(&jwks, new.jwks()).unwrap();
     let token =
         new.sign(r#"{"alg":"EdDSA"}"#, r#"{"iss":"i","aud":"b","sub":"admin","exp":9e9,"groups":["ops"]}"#);

@@ -30,7 +30,8 @@ impl Load {
         }
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let (mut stdin, stderr) = (child.stdin.take().unwrap(), collect(child.stderr.take().unwrap()));
+        let mut stdin = child.stdin.take().unwrap();
+        let stderr = collect(child.stderr.take().unwrap());
         let (stop, stopped) = channel();
         let feeder = std::thread::spawn(move || {
             let is_last = |number: &u32| {
@@ -67,7 +68,8 @@ fn restart(cluster: &mut Cluster, id: usize, settings: &[&str]) {
 #[test]
 fn three_nodes_go_from_no_security_to_enforce_and_back_without_a_failed_send() {
     const FIRST: [u32; 3] = [1, 1_000_000, 2_000_000];
-    let (mut cluster, files) = (Cluster::start(&[]), SecurityFiles::init());
+    let mut cluster = Cluster::start(&[]);
+    let files = SecurityFiles::init();
     let servers = [1, 2, 3].map(|id| cluster.addresses(id).native.clone()).join(",");
     cluster.node(1).ok(&["topic", "create", "orders", "--partitions", "3"]);
     let anonymous = Load::start(&servers, None, FIRST[0]);

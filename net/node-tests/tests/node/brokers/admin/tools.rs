@@ -17,7 +17,8 @@ async fn quorum(client: &KafkaClient, version: i16, topic: &str) -> DescribeQuor
 #[test]
 fn the_quorum_is_described_with_its_leader_and_how_far_each_voter_is() {
     on_three(51, |three| async move {
-        let (client, mut leaders) = (three.client(1).await, Vec::new());
+        let client = three.client(1).await;
+        let mut leaders = Vec::new();
         for version in 0..=2 {
             let response = quorum(&client, version, "__cluster_metadata").await;
             assert_eq!(response.nodes.len(), if version == 2 { 3 } else { 0 });

@@ -81,7 +81,8 @@ fn the_id_of_a_deleted_topic_never_deletes_a_new_topic_of_the_same_name() {
         let old = client.topic("orders").await.topics[0].topic_id;
 
         // The client's node is paused while the topic is recreated, and then still knows the old one.
-        let (at_controller, cluster) = (three.client(controller).await, three.clone());
+        let at_controller = three.client(controller).await;
+        let cluster = three.clone();
         drop(three.backend.spawn(async move { cluster.pause(&[follower], SECOND / 2).await }));
         assert_eq!(delete(&at_controller, by_id(old)).await, 0);
         let cluster = three.clone();

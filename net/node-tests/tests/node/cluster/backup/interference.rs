@@ -64,8 +64,9 @@ type Interference =
 /// Runs a backup; `None` if its machine loses power first, after this many disk changes.
 async fn run_until(nodes: &Rc<Nodes>, changes: u64, before: Interference) -> Option<Result<BackupOutcome>> {
     let mut source = Source { cluster: Cluster(nodes.clone()), before, snapshots: 0, chunks: 0 };
-    let (machine, config, outcome) =
-        (nodes.machine(SPARE).clone(), nodes.config(SPARE), Rc::new(Cell::new(None)));
+    let machine = nodes.machine(SPARE).clone();
+    let config = nodes.config(SPARE);
+    let outcome = Rc::new(Cell::new(None));
     let shared = outcome.clone();
     let main = move |backend: MemBackend| async move {
         shared.set(Some(back_up(&backend, &config, &mut source).await))
@@ -93,7 +94,8 @@ async fn run(
 
 /// The log start and end offset of each topic in the backup, which must be complete and intact.
 async fn contents(nodes: &Nodes) -> Vec<(u64, u64)> {
-    let (config, ranges) = (nodes.config(SPARE), Rc::new(Cell::new(Vec::new())));
+    let config = nodes.config(SPARE);
+    let ranges = Rc::new(Cell::new(Vec::new()));
     let shared = ranges.clone();
     let check = move |backend: MemBackend| async move {
         let report = check_directory(&backend, &config.data, &config.limits).await.unwrap();
@@ -143,7 +145,8 @@ fn a_power_loss_at_any_write_leaves_the_previous_run_or_the_new_one() {
         let previous = prepare(&nodes).await;
         process(&nodes, 0..JOBS - 2).await;
         nodes.call_with_retry(&DeleteTopicRequest { name: "deleted".into() }).await.unwrap();
-        let (spare, new) = (nodes.machine(SPARE), [(0, JOBS - 2), (JOBS - 2, JOBS)]);
+        let spare = nodes.machine(SPARE);
+        let new = [(0, JOBS - 2), (JOBS - 2, JOBS)];
         let disk = spare.world().copy();
         for changes in 1.. {
             spare.world().copy_disk_from(&disk);

@@ -85,8 +85,9 @@ impl Table {
 
     /// Runs a backup until the power is cut, at a given write or after the end.
     async fn back_up_until(self: &Rc<Self>, changes: u64, interference: Interference) -> Run {
-        let (machine, config, run) =
-            (self.nodes.machine(SPARE).clone(), self.nodes.config(SPARE), Rc::default());
+        let machine = self.nodes.machine(SPARE).clone();
+        let config = self.nodes.config(SPARE);
+        let run = Rc::default();
         let mut source = Source { table: self.clone(), interference, chunks: 0, run: Rc::clone(&run) };
         let process = machine.start(|_| {
             vec![move |backend: MemBackend| async move {
@@ -107,7 +108,8 @@ impl Table {
 
     /// Runs a whole backup, and checks its keys.
     async fn back_up(self: &Rc<Self>, interference: Interference) -> Run {
-        let (end, run) = (self.end(), self.back_up_until(u64::MAX, interference).await);
+        let end = self.end();
+        let run = self.back_up_until(u64::MAX, interference).await;
         assert!(self.assert_consistent(SPARE).await.end >= end);
         run
     }
@@ -165,7 +167,8 @@ fn an_interrupted_backup_has_the_keys_of_the_previous_run_or_of_the_new_one() {
         table.delete_and_compact(0).await;
         let (mut changes, mut interruptions) = (0, 0);
         while table.assert_consistent(SPARE).await.end == previous {
-            (changes, interruptions) = (changes + 1 + nodes.backend.entropy() % 16, interruptions + 1);
+            changes = changes + 1 + nodes.backend.entropy() % 16;
+            interruptions = interruptions + 1;
             table.back_up_until(changes, UNDISTURBED).await;
         }
         assert!(interruptions > 1 && table.stored(SPARE).await.end == table.end());

@@ -146,7 +146,8 @@ fn forced_recovery_of_a_partly_backfilled_replica_reports_the_loss_and_keeps_all
         let losses = nodes.recover(&[2, 3], true).await.unwrap();
         assert!(losses.iter().any(|loss| loss.topic == TOPIC && loss.records_missing > 0), "{losses:?}");
         nodes.within.set(ms(60_000));
-        let (mut served, mut expected) = (replay(table.consume().await), table.keys_at(table.end()));
+        let mut served = replay(table.consume().await);
+        let mut expected = table.keys_at(table.end());
         for keys in [&mut served, &mut expected] {
             keys.retain(|key, _| key % 6 != 0 && *key < KEYS - 30);
         }

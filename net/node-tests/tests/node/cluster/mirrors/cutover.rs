@@ -31,7 +31,9 @@ impl Sites {
 
     /// The records that it has compared, and the differences.
     async fn verify(&self) -> (u64, Vec<String>) {
-        let (mut from, mut records, mut differences) = (None, 0, Vec::new());
+        let mut from = None;
+        let mut records = 0;
+        let mut differences = Vec::new();
         loop {
             let step = self
                 .run(Operation::Verify { name: name(), topics: Vec::new(), from })
@@ -39,7 +41,8 @@ impl Sites {
                 .unwrap()
                 .verification
                 .unwrap();
-            (records, from) = (records + step.records, step.next);
+            records = records + step.records;
+            from = step.next;
             differences.extend(step.differences);
             if from.is_none() {
                 return (records, differences);
@@ -157,7 +160,8 @@ fn leader_epochs_show_a_truncation_that_compaction_has_hidden() {
             let compact = || {
                 let mut log = sites.log(0);
                 log.batches.truncate(if is_truncated { 1 } else { 3 });
-                (log.end, log.batch_epoch) = (log.batches.len() as i64, 1);
+                log.end = log.batches.len() as i64;
+                log.batch_epoch = 1;
                 log.write(&["x"]).write(&["y"]).write(&["y"]).batches.remove(2);
             };
             sites.restart(compact).await;

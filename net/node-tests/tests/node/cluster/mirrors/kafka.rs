@@ -92,7 +92,8 @@ impl Log {
     }
 
     fn fetch(&self, offset: i64) -> fetch_response::PartitionData {
-        let (found, stable) = (fetch_response::PartitionData::default(), self.stable.unwrap_or(self.end));
+        let found = fetch_response::PartitionData::default();
+        let stable = self.stable.unwrap_or(self.end);
         if !(self.start..=self.end).contains(&offset) {
             return found.with_error_code(1).with_high_watermark(-1);
         }

@@ -131,9 +131,10 @@ fn deleted_groups_are_dropped_only_on_request_and_only_if_unused_and_confirmed()
 #[test]
 fn a_restarted_mirror_finds_its_source_by_a_remembered_broker_and_accepts_no_other_cluster() {
     with_kafka(|sites| async move {
-        let (bootstrap, kafka) = (sites.nodes.machine(SOURCE - 1), sites.kafka.clone());
-        let (address, servers) =
-            (bootstrap.address(kafka::PORT), vec![bootstrap.address(kafka::PORT).to_string()]);
+        let bootstrap = sites.nodes.machine(SOURCE - 1);
+        let kafka = sites.kafka.clone();
+        let address = bootstrap.address(kafka::PORT);
+        let servers = vec![bootstrap.address(kafka::PORT).to_string()];
         let process = bootstrap.start(|_| vec![move |backend| kafka::listen(backend, address, kafka)]);
         sites.run(Operation::Create(NewMirror { servers, ..new_mirror() })).await.unwrap();
         sites.wait(3).await;

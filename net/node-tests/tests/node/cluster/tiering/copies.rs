@@ -180,7 +180,8 @@ fn a_clone_of_a_running_process_deletes_nothing_and_makes_a_claim_of_its_own() {
         t.write(0..60).await;
         t.wait(PROBATION).await;
         // The original has continued since the snapshot of its memory.
-        let (claims, own) = (t.keys("/claims/").len(), t.keys("/heartbeats/").pop().unwrap_or_default());
+        let claims = t.keys("/claims/").len();
+        let own = t.keys("/heartbeats/").pop().unwrap_or_default();
         let later = own.replace("/0000000000-00", "/0000000000-01");
         t.store.objects.borrow_mut().insert(later, "x".into());
         t.trim(60).await;

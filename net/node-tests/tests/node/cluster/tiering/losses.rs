@@ -102,7 +102,8 @@ fn a_topic_is_restored_twice_from_the_store_alone_and_no_old_object_changes() {
         t.write(0..200).await;
         t.trim(21).await;
         t.wait(2).await;
-        let (old, stored) = (t.store.objects.borrow().clone(), t.stored_records());
+        let old = t.store.objects.borrow().clone();
+        let stored = t.stored_records();
         t.replace_cluster().await;
         let key = t.data_objects().remove(7);
         t.store.objects.borrow_mut().remove(&key);
@@ -187,7 +188,8 @@ fn an_empty_log_adopts_later_uploads_and_keeps_them() {
         let id = || t.keys("/manifests/")[0].split('/').nth(3).unwrap().to_owned();
         t.restart().await;
         t.write(0..40).await;
-        let (old_id, uploads) = (id(), t.store.objects.borrow().clone());
+        let old_id = id();
+        let uploads = t.store.objects.borrow().clone();
         t.nodes.call_with_retry(&DeleteTopicRequest { name: "t".into() }).await.unwrap();
         t.wait(30).await;
         t.nodes.create("t", 1, -1).await;

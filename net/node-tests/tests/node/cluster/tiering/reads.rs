@@ -48,8 +48,8 @@ fn a_hanging_store_delays_no_other_partition_of_a_fetch() {
             t.nodes.run_operation(t.nodes.reassignment_of(topic, &[1]).await).await;
         }
         t.fail(StoreFault::Hang);
-        let (mut request, mut codes) =
-            (fetch("t", 0, 0).with_min_bytes(1).with_max_wait_ms(5000), Vec::new());
+        let mut request = fetch("t", 0, 0).with_min_bytes(1).with_max_wait_ms(5000);
+        let mut codes = Vec::new();
         request.topics.extend(fetch("live", 0, 0).topics);
         for _ in 0..20 {
             let response: FetchResponse =
@@ -106,7 +106,8 @@ fn the_first_cold_record_takes_at_most_four_round_trips() {
         t.write(0..300).await;
         t.restart().await;
         t.store.latency.set(ms(100));
-        let (leader, began) = (t.leader().await, t.nodes.backend.now());
+        let leader = t.leader().await;
+        let began = t.nodes.backend.now();
         let response: FetchResponse = t
             .nodes
             .call_node(leader, Api::Fetch, 11, &fetch("t", 0, 150).with_min_bytes(1).with_max_wait_ms(5000))
@@ -124,7 +125,8 @@ fn more_readers_than_the_cache_holds_all_reach_the_end() {
     with_store(1, |t| async move {
         t.write(0..200).await;
         t.store.latency.set(ms(30));
-        let (t, mut readers) = (Rc::new(t), Vec::new());
+        let t = Rc::new(t);
+        let mut readers = Vec::new();
         for reader in vec![t.clone(); 40] {
             readers.push(t.nodes.backend.spawn(async move { reader.read().await }));
             t.nodes.backend.sleep(ms(70)).await;

@@ -81,7 +81,8 @@ fn a_lost_manifest_and_its_pages_are_rebuilt_and_a_hole_is_reported_until_its_ob
         for range in [0..60, 60..80, 80..200] {
             t.write(range).await;
         }
-        let (objects, away) = (t.data_objects(), t.lose_offsets(60..80));
+        let objects = t.data_objects();
+        let away = t.lose_offsets(60..80);
         t.lose(t.keys("/topics/").into_iter().filter(|key| !objects.contains(key)).collect());
         t.restart().await;
         t.write(200..220).await;

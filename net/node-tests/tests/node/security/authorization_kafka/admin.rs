@@ -71,7 +71,8 @@ fn a_repeated_acl_is_stored_once_and_keeps_its_pattern_type_in_every_version() {
     on_node(7, |nodes| async move {
         nodes.add_user("app").await;
         nodes.create_topic("orders", 1).await;
-        let (admin, app) = (nodes.kafka(1, ADMIN).await, nodes.kafka(1, "app").await);
+        let admin = nodes.kafka(1, ADMIN).await;
+        let app = nodes.kafka(1, "app").await;
         let prefix = Acl { pattern_type: PatternType::Prefixed, ..acl("app", Write, Topic, "o") };
         for version in 1..=3 {
             let create = probe(version, create_acls(&[prefix.clone(), prefix.clone()]));
@@ -95,7 +96,8 @@ fn principals_and_hosts_of_acls_are_taken_literally() {
     on_node(8, |nodes| async move {
         nodes.add_user("app").await;
         nodes.create_topic("orders", 1).await;
-        let (admin, app) = (nodes.kafka(1, ADMIN).await, nodes.kafka(1, "app").await);
+        let admin = nodes.kafka(1, ADMIN).await;
+        let app = nodes.kafka(1, "app").await;
         let write = |principal| Acl::allow(principal, Write, Topic, "orders");
         let others = ["Group:app", "user:app", "User:App", "User:a*", "Group:*"].map(write);
         assert_eq!(probe(3, create_acls(&others)).outcome(&admin).await, [0; 0]);
@@ -117,7 +119,9 @@ fn principals_and_hosts_of_acls_are_taken_literally() {
 fn quotas_are_selected_by_exact_default_and_any_names() {
     on_node(2, |nodes| async move {
         let admin = nodes.kafka(1, ADMIN).await;
-        let (app, default, client) = (("user", Some("app")), ("user", None), ("client-id", Some("etl")));
+        let app = ("user", Some("app"));
+        let default = ("user", None);
+        let client = ("client-id", Some("etl"));
         let entities: [&[_]; 4] = [&[app], &[default], &[client, app], &[client]];
         for (rate, entity) in (1..).zip(entities) {
             let request = alter_quota(entity, "producer_byte_rate", Some(f64::from(rate)));

@@ -115,7 +115,8 @@ fn of_topics(ids: &Ids) -> Vec<Case> {
 
 fn of_groups() -> Vec<Case> {
     let billing = |operation| on_group(operation, "billing");
-    let (find, absent) = (FindCoordinatorRequest::default, || vec![group("absent")]);
+    let find = FindCoordinatorRequest::default;
+    let absent = || vec![group("absent")];
     let list = || probe(5, ListGroupsRequest::default()).showing("billing");
     let session = set_config(GROUP, "billing", "consumer.session.timeout.ms", "50000");
     vec![
@@ -154,8 +155,8 @@ fn of_groups() -> Vec<Case> {
 }
 
 fn of_share_groups(ids: &Ids) -> Vec<Case> {
-    let (workers, idle) =
-        (|operation| on_group(operation, "workers"), |operation| on_group(operation, "idle"));
+    let workers = |operation| on_group(operation, "workers");
+    let idle = |operation| on_group(operation, "idle");
     let open = || probe(1, share_fetch("workers", ids.orders));
     let describe = ShareGroupDescribeRequest::default().with_group_ids(vec![group("absent")]);
     vec![
@@ -176,9 +177,10 @@ fn of_share_groups(ids: &Ids) -> Vec<Case> {
 /// The producer id is unknown, so an authorized request gets `INVALID_PRODUCER_ID_MAPPING`.
 fn of_transactions() -> Vec<Case> {
     let on_id = |operation, id| Acl::allow(APP, operation, ResourceType::TransactionalId, id);
-    let (write, billing) = (|| on_id(Write, "absent"), || on_group(Read, "billing"));
-    let (known, absent) =
-        (Producer::named("payments"), Producer { id: 1 << 40, epoch: 0, ..Producer::named("absent") });
+    let write = || on_id(Write, "absent");
+    let billing = || on_group(Read, "billing");
+    let known = Producer::named("payments");
+    let absent = Producer { id: 1 << 40, epoch: 0, ..Producer::named("absent") };
     let find = FindCoordinatorRequest::default().with_key_type(1).with_key(text("payments"));
     vec![
         case([on_id(Describe, "payments")], probe(3, find), OK),
@@ -250,7 +252,8 @@ pub fn trials(ids: &Ids) -> Vec<Trial> {
     let settings = |topic| probe(7, create_topic(topic, 1)).reading("topic_config_error_code");
     let all_committed = || probe(9, committed("billing", None)).showing("orders");
     let named_by_id = |request: Probe| request.reading("none").showing("orders");
-    let (billing, write) = (on_group(Describe, "billing"), || probe(12, produce("orders")));
+    let billing = on_group(Describe, "billing");
+    let write = || probe(12, produce("orders"));
     vec![
         (vec![], probe(13, produce_by_id(UNKNOWN_ID)), 100),
         (vec![], probe(17, fetch_by_id(UNKNOWN_ID)), 100),
@@ -295,7 +298,8 @@ pub fn validations() -> Vec<Trial> {
         change(&mut request.creations[0]);
         probe(3, request)
     };
-    let (user, rate) = (("user", Some("other")), "producer_byte_rate");
+    let user = ("user", Some("other"));
+    let rate = "producer_byte_rate";
     let twice = upsert_user("other", 2, 4096).with_deletions(delete_user("other", 1).deletions);
     let probes = [
         (acl(|_| {}), OK),

@@ -134,7 +134,8 @@ fn every_api_has_a_case_whose_rights_are_those_of_its_rule() {
         assert!(cases.iter().any(|case| case.probe.header.api == row.api), "{} has no case", row.name);
     }
     for Case { rights, probe, .. } in cases {
-        let (api, rule) = (probe.header.api, probe.header.api.rule());
+        let api = probe.header.api;
+        let rule = probe.header.api.rule();
         assert_eq!(rights.is_empty(), rule == Rule::Open, "{api:?}");
         for right in rights {
             let operation = match right.resource_type {
@@ -152,7 +153,8 @@ fn every_api_has_a_case_whose_rights_are_those_of_its_rule() {
 fn flumen_gives_the_expected_outcomes() {
     on_node(1, |nodes| async move {
         nodes.add_user("app").await;
-        let (admin, app) = (nodes.kafka(1, ADMIN).await, nodes.kafka(1, "app").await);
+        let admin = nodes.kafka(1, ADMIN).await;
+        let app = nodes.kafka(1, "app").await;
         let sleep = async || nodes.backend.sleep(RETRY_INTERVAL).await;
         Run { admin, app, sleep, differences: Vec::new() }.assert_conforms().await;
     });
@@ -177,7 +179,8 @@ fn a_denial_can_be_sent_in_every_version() {
 
 impl Exchange for TcpStream {
     async fn exchange(&self, frame: Vec<u8>) -> Bytes {
-        let (mut stream, mut length) = (self, [0; 4]);
+        let mut stream = self;
+        let mut length = [0; 4];
         stream.write_all(&frame).unwrap();
         stream.read_exact(&mut length).unwrap();
         let mut response = vec![0; u32::from_be_bytes(length) as usize];
@@ -203,7 +206,8 @@ fn kafka_gives_the_expected_outcomes() {
     };
     let run = async {
         let sleep = async || std::thread::sleep(RETRY_INTERVAL);
-        let (admin, app) = (log_in(ADMIN).await, log_in("app").await);
+        let admin = log_in(ADMIN).await;
+        let app = log_in("app").await;
         Run { admin, app, sleep, differences: Vec::new() }.assert_conforms().await;
     };
     // Everything in it blocks instead of yielding.

@@ -56,9 +56,11 @@ async fn assert_rate(
 ) {
     let until = nodes.backend.now().plus(Duration::from_secs(SECONDS));
     let connection = |partition| {
-        let (backend, nodes) = (&nodes.backend, nodes.clone());
+        let backend = &nodes.backend;
+        let nodes = nodes.clone();
         backend.spawn(async move {
-            let (client, mut bytes) = (nodes.kafka(1, "app").await, 0);
+            let client = nodes.kafka(1, "app").await;
+            let mut bytes = 0;
             while nodes.backend.now() < until {
                 bytes += transfer(&client, partition).await;
                 // The others are slower than the first.
@@ -122,7 +124,8 @@ fn the_response_is_immediate_and_the_pause_is_neither_idleness_nor_holds_memory(
         Limits { idle_ms_max: 2000, in_flight_bytes_per_shard_max: 256 * 1024, ..Limits::simulation() };
     run(3, Setup { limits, ..Setup::default() }, |nodes| async move {
         limit_app(&nodes, QuotaKind::Produce).await;
-        let (app, since) = (nodes.kafka(1, "app").await, nodes.backend.now());
+        let app = nodes.kafka(1, "app").await;
+        let since = nodes.backend.now();
         let elapsed_ms = || nodes.backend.now().since(since).as_millis() as i32;
         let throttle_ms = produce(&app, 0, 10 * RATE).await;
         assert!(
@@ -147,7 +150,8 @@ fn removing_a_quota_ends_a_long_pause() {
     on_node(4, |nodes| async move {
         limit_app(&nodes, QuotaKind::Produce).await;
         nodes.set_quota(of_app(), QuotaKind::Produce, Some(1)).await;
-        let (app, since) = (nodes.kafka(1, "app").await, nodes.backend.now());
+        let app = nodes.kafka(1, "app").await;
+        let since = nodes.backend.now();
         assert_eq!(produce(&app, 0, VALUE_BYTES).await, 300_000, "the longest pause");
         nodes.set_quota(of_app(), QuotaKind::Produce, None).await;
         assert_eq!(produce(&app, 0, VALUE_BYTES).await, 0);
@@ -159,8 +163,9 @@ fn removing_a_quota_ends_a_long_pause() {
 fn a_fetch_over_the_quota_is_empty_and_keeps_its_session() {
     on_node(5, |nodes| async move {
         limit_app(&nodes, QuotaKind::Fetch).await;
-        let (greedy, incremental, new) =
-            (nodes.kafka(1, "app").await, nodes.kafka(1, "app").await, nodes.kafka(1, "app").await);
+        let greedy = nodes.kafka(1, "app").await;
+        let incremental = nodes.kafka(1, "app").await;
+        let new = nodes.kafka(1, "app").await;
         let full = fetch(&["orders"], 0).with_session_epoch(0);
         let session = call(&incremental, 12, &full).await.session_id;
         produce(&greedy, 0, 3 * RATE).await;
@@ -226,7 +231,8 @@ fn the_default_client_quota_covers_a_null_client_id_and_follows_a_changed_one() 
 fn an_old_producer_without_acks_is_throttled_and_loses_nothing_if_it_closes_during_a_pause() {
     on_node(8, |nodes| async move {
         limit_app(&nodes, QuotaKind::Produce).await;
-        let (admin, app) = (nodes.kafka(1, ADMIN).await, nodes.kafka(1, "app").await);
+        let admin = nodes.kafka(1, ADMIN).await;
+        let app = nodes.kafka(1, "app").await;
         let header = Header { api: Api::Produce, version: 3, correlation: 1 };
         let request = produce_of("orders", 0, 0, batch(&[&"x".repeat(RATE / 2)]));
         app.send(client::request(header, "test", &request).repeat(10)).await;

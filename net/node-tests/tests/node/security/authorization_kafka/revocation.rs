@@ -147,7 +147,8 @@ fn a_denied_produce_without_acks_closes_the_connection_and_writes_nothing() {
 
 /// Creates the topic `orders`, and returns a partition, its leader and its followers. None of them is the controller.
 async fn partition_apart_from_the_controller(nodes: &Secured) -> (i32, u32, Vec<u32>) {
-    let (admin, mut create) = (nodes.kafka(1, ADMIN).await, create_topic("orders", 6));
+    let admin = nodes.kafka(1, ADMIN).await;
+    let mut create = create_topic("orders", 6);
     create.topics[0].replication_factor = 3;
     assert_eq!(probe(7, create).outcome(&admin).await, [0; 0]);
     nodes.backend.sleep(Duration::from_secs(2)).await;

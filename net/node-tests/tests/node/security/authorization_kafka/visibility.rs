@@ -20,7 +20,8 @@ fn a_group_with_a_hidden_topic_is_not_described() {
         nodes.add_user("app").await;
         nodes.create_topic("orders", 1).await;
         nodes.allow("app", Describe, Group, "*").await;
-        let (admin, app) = (nodes.kafka(1, ADMIN).await, nodes.kafka(1, "app").await);
+        let admin = nodes.kafka(1, ADMIN).await;
+        let app = nodes.kafka(1, "app").await;
         call(&admin, 1, &consumer_heartbeat("modern", "orders")).await;
         call(&admin, 1, &share_heartbeat("workers", "orders")).await;
         call(&admin, 0, &alter_share_offsets("idle", "orders")).await;
@@ -47,7 +48,8 @@ fn a_denied_share_fetch_leaves_no_state_in_the_group() {
         nodes.add_user("app").await;
         nodes.create_topic("orders", 1).await;
         nodes.allow("app", Read, Group, "workers").await;
-        let (admin, app) = (nodes.kafka(1, ADMIN).await, nodes.kafka(1, "app").await);
+        let admin = nodes.kafka(1, ADMIN).await;
+        let app = nodes.kafka(1, "app").await;
         let topic = TopicId(admin.topic("orders").await.topics[0].topic_id);
         assert_eq!(probe(1, share_fetch("workers", topic)).outcome(&app).await, [29]);
         assert_eq!(
@@ -62,7 +64,8 @@ fn auto_creation_needs_the_right_to_create() {
     on_node(3, |nodes| async move {
         nodes.add_user("app").await;
         nodes.allow("app", Write, Topic, "*").await;
-        let (admin, app) = (nodes.kafka(1, ADMIN).await, nodes.kafka(1, "app").await);
+        let admin = nodes.kafka(1, ADMIN).await;
+        let app = nodes.kafka(1, "app").await;
         assert_eq!(app.topic("orders").await.topics[0].error_code, 29);
         assert_eq!(probe(12, metadata("orders")).outcome(&admin).await, [3]);
         nodes.allow("app", Create, Topic, "orders").await;

@@ -26,7 +26,8 @@ fn value() -> String {
 /// Transfers records as fast as the node allows for [`SECONDS`], and returns their size.
 async fn transfer(s: Rc<Secured>, client: Rc<NativeClient>, traffic: Traffic, group: RaftGroupId) -> u64 {
     let until = s.backend.now().plus(Duration::from_secs(SECONDS));
-    let (batch_bytes, mut total) = (batch(&[&value()]).len(), 0);
+    let batch_bytes = batch(&[&value()]).len();
+    let mut total = 0;
     if traffic == Traffic::Push {
         client.call(&subscribe(group, 1 << 16)).await.unwrap();
     }
@@ -85,7 +86,8 @@ fn a_long_pause_sends_keepalives_spares_other_clients_and_ends_with_its_quota() 
         s.add_user("app").await;
         s.allow("app", Write, Topic, "t").await;
         s.set_quota(user("app"), QuotaKind::Produce, Some(1)).await;
-        let (admin, app) = (s.native(1, 0, ADMIN).await, s.native(1, 0, "app").await);
+        let admin = s.native(1, 0, ADMIN).await;
+        let app = s.native(1, 0, "app").await;
         let [group, _] = create(&admin, "t", false).await;
         app.send(request(9, &ProduceRequest { group, acks: Acks::Quorum, batch: batch(&[&value()]) })).await;
         s.backend.sleep(Duration::from_secs(5)).await;
@@ -107,7 +109,8 @@ fn a_batch_whose_right_is_revoked_during_its_pause_is_not_written() {
         s.add_user("app").await;
         s.allow("app", Write, Topic, "t").await;
         s.set_quota(user("app"), QuotaKind::Produce, Some(300)).await;
-        let (admin, app) = (s.native(1, 0, ADMIN).await, s.native(1, 0, "app").await);
+        let admin = s.native(1, 0, ADMIN).await;
+        let app = s.native(1, 0, "app").await;
         let [group, _] = create(&admin, "t", false).await;
         app.send(request(9, &ProduceRequest { group, acks: Acks::Quorum, batch: batch(&[&value()]) })).await;
         s.backend.sleep(Duration::from_secs(1)).await;

@@ -52,8 +52,8 @@ fn a_revocation_ends_idle_reads_and_releases_held_records_and_a_new_grant_applie
         s.add_user("app").await;
         s.create_acls(vec![acl("app", Read, Topic, "*"), acl("app", Read, Group, "jobs")]).await;
         let admin = s.native(1, 0, ADMIN).await;
-        let ([group, _], [other, _]) =
-            (create(&admin, "jobs", true).await, create(&admin, "other", false).await);
+        let [group, _] = create(&admin, "jobs", true).await;
+        let [other, _] = create(&admin, "other", false).await;
         admin.produce(group, &["job"]).await.unwrap();
         let [subscriber, fetcher, worker] =
             [s.native(1, 0, "app").await, s.native(1, 0, "app").await, s.native(1, 0, "app").await];
@@ -89,7 +89,8 @@ fn a_deleted_user_gets_no_further_push_even_while_observing() {
     on_node(3, |s| async move {
         s.add_user("app").await;
         s.set_mode(SecurityMode::Observe).await;
-        let (admin, app) = (s.native(1, 0, ADMIN).await, s.native(1, 0, "app").await);
+        let admin = s.native(1, 0, ADMIN).await;
+        let app = s.native(1, 0, "app").await;
         let [group, _] = create(&admin, "orders", false).await;
         app.call(&subscribe(group, 1 << 16)).await.unwrap();
         admin.call_node(&DeleteUserRequest { name: "app".to_owned() }).await.unwrap();
@@ -120,8 +121,8 @@ fn forwarded_requests_are_checked_and_revoked_where_the_client_is_connected() {
         s.add_user("app").await;
         let group = s.create_topic("orders", 1).await[0];
         s.allow("app", Read, Topic, "orders").await;
-        let (subscribers, fetchers) =
-            (forwarded_clients(&s, "orders", "app").await, forwarded_clients(&s, "orders", "app").await);
+        let subscribers = forwarded_clients(&s, "orders", "app").await;
+        let fetchers = forwarded_clients(&s, "orders", "app").await;
         let producer = forwarded_clients(&s, "orders", ADMIN).await.remove(0);
         producer.produce(group, &["first"]).await.unwrap();
         for (subscriber, fetcher) in subscribers.iter().zip(&fetchers) {
@@ -153,8 +154,8 @@ fn leader_changes_are_pushed_only_for_topics_that_may_still_be_described() {
         let routes = RoutesRequest { topics: Vec::new() };
         let leader =
             s.native(1, 0, ADMIN).await.call(&routes).await.unwrap().topics[0].partitions[0].node.unwrap().0;
-        let (app, other) =
-            (s.native(leader % 3 + 1, 0, "app").await, s.native(leader % 3 + 1, 0, "other").await);
+        let app = s.native(leader % 3 + 1, 0, "app").await;
+        let other = s.native(leader % 3 + 1, 0, "other").await;
         for client in [&app, &other] {
             client.call(&routes).await.unwrap();
         }

@@ -23,13 +23,15 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
     let on_cluster = |request, operation| needs(request, &[(operation, Cluster, CLUSTER_NAME)]);
     let worker = [(Read, Topic, "q"), (Read, Group, "q")];
     let consumer = [(Read, Topic, "t"), (Read, Group, "g")];
-    let (subscription, positions) = (text("g"), vec![committed(group)]);
+    let subscription = text("g");
+    let positions = vec![committed(group)];
     let filter = AclFilter { principal: Some(text("User:other")), ..AclFilter::default() };
     let delete = |name| R::DeleteTopic(DeleteTopicRequest { name: text(name) });
     let order = |order| R::Order(AdminOperationRequest { order });
     let readers = |is_reader| R::Readers(ReadersRequest { subscription: text("g"), is_reader });
     let list = || R::ListSubscriptions(ListSubscriptionsRequest {});
-    let (id, producer) = (text("x"), ProducerEpoch { epoch: 9, ..ProducerEpoch::default() });
+    let id = text("x");
+    let producer = ProducerEpoch { epoch: 9, ..ProducerEpoch::default() };
     let on_id = |operation| (operation, ResourceType::TransactionalId, "x");
     match kind {
         // Every connection of this test makes the first two without rights, and Credit has no reply to look at.
@@ -37,7 +39,8 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
             Vec::new()
         }
         K::CheckRight => {
-            let (resource_type, name) = (ResourceType::Topic, Some(text("t")));
+            let resource_type = ResourceType::Topic;
+            let name = Some(text("t"));
             on_topic(
                 R::CheckRight(node::CheckRightRequest {
                     operation: Alter,
@@ -330,8 +333,10 @@ fn insufficient(needed: &[Acl]) -> Vec<Vec<Acl>> {
 fn every_request_kind_needs_exactly_its_rights() {
     on_node(1, |s| async move {
         s.add_user("app").await;
-        let (admin, app) = (s.native(1, 0, ADMIN).await, s.native(1, 0, "app").await);
-        let ([group, _], [queue, _]) = (create(&admin, "t", false).await, create(&admin, "q", true).await);
+        let admin = s.native(1, 0, ADMIN).await;
+        let app = s.native(1, 0, "app").await;
+        let [group, _] = create(&admin, "t", false).await;
+        let [queue, _] = create(&admin, "q", true).await;
         let grant = async |acls: Vec<Acl>| {
             admin.call_node(&node::DeleteAclsRequest { filter: AclFilter::default() }).await.unwrap();
             if !acls.is_empty() {

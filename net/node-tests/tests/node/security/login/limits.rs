@@ -20,7 +20,8 @@ fn no_request_is_served_before_the_login_is_complete() {
     run(1, with_default_deadline(), |s| async move {
         let partition = s.create_topic("orders", 1).await[0];
         s.allow("*", Operation::All, ResourceType::Topic, "orders").await;
-        let (reader, writer) = (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await);
+        let reader = s.kafka_anonymous(1).await;
+        let writer = s.kafka_anonymous(1).await;
         assert!(gets_versions(&reader).await && !is_served(&reader).await);
         handshake(&writer, 1, "PLAIN").await;
         writer.send(produce("orders", 0, 0, 1, "early")).await;
@@ -44,13 +45,15 @@ fn no_request_is_served_before_the_login_is_complete() {
 fn a_native_request_may_be_sent_directly_behind_the_login() {
     on_node(2, |s| async move {
         s.kafka(1, ADMIN).await;
-        let (native, mut frames) = (s.native_anonymous(1, 0).await, bytes::BytesMut::new());
+        let native = s.native_anonymous(1, 0).await;
+        let mut frames = bytes::BytesMut::new();
         let token = ClientExchange::start(&plain(ADMIN), [0; 24]).1.into();
         encode_request(1, &AuthenticateRequest { mechanism: "PLAIN".to_owned(), token }, &mut frames)
             .unwrap();
         frames.extend(raw::request(2, &PingRequest {}));
         native.send(frames.freeze()).await;
-        let ((login, _), (ping, body)) = (native.reply().await.unwrap(), native.reply().await.unwrap());
+        let (login, _) = native.reply().await.unwrap();
+        let (ping, body) = native.reply().await.unwrap();
         assert!((login, ping) == (1, 2) && decode_reply::<PingRequest>(&body).is_ok());
     });
 }
@@ -59,8 +62,9 @@ fn a_native_request_may_be_sent_directly_behind_the_login() {
 fn a_large_frame_is_refused_by_its_length_and_so_is_an_endless_series_of_small_ones() {
     run(3, with_default_deadline(), |s| async move {
         let start_of_produce = [&70_000_u32.to_be_bytes()[..], &[0; 2]].concat();
-        let (large, bare, known) =
-            (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await, s.kafka(1, ADMIN).await);
+        let large = s.kafka_anonymous(1).await;
+        let bare = s.kafka_anonymous(1).await;
+        let known = s.kafka(1, ADMIN).await;
         handshake(&bare, 0, "PLAIN").await;
         for (client, is_refused) in [(large, true), (bare, true), (known, false)] {
             client.send(start_of_produce.clone()).await;
@@ -80,7 +84,8 @@ fn a_large_frame_is_refused_by_its_length_and_so_is_an_endless_series_of_small_o
 fn a_connection_without_a_login_is_closed_at_the_deadline() {
     on_node(4, |s| async move {
         let known = s.kafka(1, ADMIN).await;
-        let (silent, halfway) = (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await);
+        let silent = s.kafka_anonymous(1).await;
+        let halfway = s.kafka_anonymous(1).await;
         let native = s.native_anonymous(1, 1).await;
         handshake(&halfway, 1, "PLAIN").await;
         let error = closing_error(&s, &native).await;
@@ -92,7 +97,8 @@ fn a_connection_without_a_login_is_closed_at_the_deadline() {
 #[test]
 fn idle_connections_take_at_most_half_the_limit_and_the_oldest_make_way() {
     run(5, with_default_deadline(), |s| async move {
-        let (known, half) = (s.kafka(1, ADMIN).await, Limits::simulation().connections_max / 2);
+        let known = s.kafka(1, ADMIN).await;
+        let half = Limits::simulation().connections_max / 2;
         let mut idle = Vec::new();
         let is_full = loop {
             let client = s.kafka_anonymous(1).await;

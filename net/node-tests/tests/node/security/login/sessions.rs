@@ -28,11 +28,14 @@ fn token(s: &Secured, key: u8, user: &str, seconds: i64) -> Credentials {
 #[test]
 fn a_session_ends_after_its_lifetime_unless_the_client_reauthenticates() {
     run(1, with_lifetime(), |s| async move {
-        let (renewing, expiring, idle) =
-            (s.kafka(1, ADMIN).await, s.kafka(1, ADMIN).await, s.kafka(1, ADMIN).await);
-        let (native_renewing, native_idle) = (s.native(1, 0, ADMIN).await, s.native(1, 1, ADMIN).await);
+        let renewing = s.kafka(1, ADMIN).await;
+        let expiring = s.kafka(1, ADMIN).await;
+        let idle = s.kafka(1, ADMIN).await;
+        let native_renewing = s.native(1, 0, ADMIN).await;
+        let native_idle = s.native(1, 1, ADMIN).await;
         // These clients cannot learn the lifetime, and must not escape it.
-        let (bare, old) = (s.kafka_anonymous(1).await, s.kafka_anonymous(1).await);
+        let bare = s.kafka_anonymous(1).await;
+        let old = s.kafka_anonymous(1).await;
         assert!(login_with_bare_messages(&bare, &plain(ADMIN)).await);
         handshake(&old, 1, "PLAIN").await;
         assert_eq!(
@@ -61,12 +64,14 @@ fn a_reauthentication_keeps_the_user_and_the_mechanism_and_is_paced() {
         for (credentials, cause) in
             [(credentials_of(ADMIN), "keep the user"), (plain("app"), "keep the mechanism")]
         {
-            let (kafka, native) = (s.kafka(1, "app").await, s.native(1, 0, "app").await);
+            let kafka = s.kafka(1, "app").await;
+            let native = s.native(1, 0, "app").await;
             assert!(kafka.login(&credentials).await.is_err() && is_closed(&s, &kafka).await);
             assert!(native.login(&credentials).await.unwrap_err().message.contains(cause));
         }
-        let (client, credentials, started) =
-            (s.kafka(1, "app").await, credentials_of("app"), s.backend.now());
+        let client = s.kafka(1, "app").await;
+        let credentials = credentials_of("app");
+        let started = s.backend.now();
         for _ in 0..3 {
             client.login(&credentials).await.unwrap();
         }
@@ -80,8 +85,9 @@ fn a_deleted_users_connections_are_closed_even_while_they_wait_or_if_the_name_re
         s.create_topic("orders", 1).await;
         s.add_user("app").await;
         s.allow("*", Operation::Read, ResourceType::Topic, "orders").await;
-        let (waiting, idle, native) =
-            (s.kafka(1, "app").await, s.kafka(1, "app").await, s.native(1, 1, "app").await);
+        let waiting = s.kafka(1, "app").await;
+        let idle = s.kafka(1, "app").await;
+        let native = s.native(1, 1, "app").await;
         let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
         let topic = FetchTopic::default().with_topic(name("orders")).with_partitions(vec![partition]);
         let fetch =
@@ -103,7 +109,8 @@ fn a_deleted_users_connections_are_closed_even_while_they_wait_or_if_the_name_re
 fn a_token_names_the_user_and_its_expiry_ends_the_session() {
     run(4, with_oauth(), |s| async move {
         s.kafka(1, ADMIN).await;
-        let (kafka, native) = (s.kafka_anonymous(1).await, s.native_anonymous(1, 0).await);
+        let kafka = s.kafka_anonymous(1).await;
+        let native = s.native_anonymous(1, 0).await;
         let lifetime_ms = kafka.login(&token(&s, 1, "app", 5)).await.unwrap();
         assert!((3500..=5000).contains(&lifetime_ms), "{lifetime_ms}");
         native.login(&token(&s, 1, "app", 5)).await.unwrap();
@@ -119,7 +126,8 @@ fn a_token_names_the_user_and_its_expiry_ends_the_session() {
 #[test]
 fn a_bad_token_gets_a_status_and_then_the_cause() {
     run(5, with_oauth(), |s| async move {
-        let (kafka, expired) = (s.kafka_anonymous(1).await, token(&s, 1, "app", -60));
+        let kafka = s.kafka_anonymous(1).await;
+        let expired = token(&s, 1, "app", -60);
         handshake(&kafka, 1, "OAUTHBEARER").await;
         let status = authenticate(&kafka, 2, ClientExchange::start(&expired, [0; 24]).1).await;
         assert_eq!((status.error_code, &status.auth_bytes[..]), (0, &br#"{"status":"invalid_token"}"#[..]));
@@ -225,10 +233,12 @@ fn a_session_outlasts_the_pauses_of_its_quota_but_not_for_ever() {
             Some(100),
         )
         .await;
-        let (client, value) = (s.native(1, 0, ADMIN).await, "x".repeat(1_500));
+        let client = s.native(1, 0, ADMIN).await;
+        let value = "x".repeat(1_500);
         client.produce(partition, &[&value]).await.unwrap();
         client.login(&credentials_of(ADMIN)).await.unwrap();
-        let (began, mut served) = (s.backend.now(), 0);
+        let began = s.backend.now();
+        let mut served = 0;
         while served < 100 && client.produce(partition, &[&value]).await.is_ok() {
             served += 1;
         }
