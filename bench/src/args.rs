@@ -133,10 +133,10 @@ Examples:
     /// Inject faults into three nodes under load, and verify that every acknowledged record is on all nodes,
     /// once and in order.
     ///
-    /// The faults are kills, pauses, network partitions, and disks that are full, slow, pause, hang or fail. Disk
-    /// faults need root, and are skipped otherwise. Each round injects one fault, with --seconds of load around
-    /// it. Fifteen rounds try every fault once, in two or three minutes. --only selects faults, and the same
-    /// --seed repeats the same faults and timings.
+    /// The faults are kills, pauses, network partitions, and disks that are full, slow, pause, hang or fail.
+    /// Disk faults need root, and are skipped otherwise. Each round injects one fault, with --seconds of load
+    /// around it. Fifteen rounds try every fault once, in two or three minutes. --only selects faults, and
+    /// the same --seed repeats the same faults and timings.
     #[command(after_help = "\
 Examples:
   flumen bench cluster --rounds 15

@@ -81,7 +81,8 @@ impl Limit {
         Some(part.ratios_to(self.figure, least)).filter(|ratios| !ratios.is_empty())
     }
 
-    /// `batches records/s`, `ack p50 ÷ host_floor`, `large bytes/s ÷ min(loopback, write_1m ÷ amplification)`.
+    /// `batches records/s`, `ack p50 ÷ host_floor`,
+    /// `large bytes/s ÷ min(loopback, write_1m ÷ amplification)`.
     fn name(&self) -> String {
         let (figure, unit) = self.figure.text();
         let bases: Vec<String> = self.bases.iter().filter_map(Base::text).collect();

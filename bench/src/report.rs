@@ -1,5 +1,5 @@
-//! Report rendering: one run as JSON, HTML, SVG or a text table. Only [`progress`] writes to the terminal. Results
-//! are computed in `measure`, never here.
+//! Report rendering: one run as JSON, HTML, SVG or a text table. Only [`progress`] writes to the terminal.
+//! Results are computed in `measure`, never here.
 
 pub mod document;
 pub mod html;

@@ -85,7 +85,8 @@ pub trait Node: Send + Sync {
     /// A producer on a connection of its own. Called on the thread that will drive it.
     fn producer(&self, load: &Load) -> Result<Box<dyn Target>>;
 
-    /// A reader of all partitions of a topic from their first offsets. Called on the thread that will drive it.
+    /// A reader of all partitions of a topic from their first offsets. Called on the thread that will drive
+    /// it.
     fn reader(&self, topic: &str) -> Result<Box<dyn Reader>>;
 
     /// Its counters now.

@@ -65,7 +65,8 @@ pub(crate) fn die_with_parent(command: &mut Command) {
         let code = unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong) };
         if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     };
-    // SAFETY: between fork and exec the closure makes one system call; it takes no lock and allocates nothing.
+    // SAFETY: between fork and exec the closure makes one system call; it takes no lock and allocates
+    // nothing.
     unsafe { command.pre_exec(die) };
 }
 
@@ -78,7 +79,8 @@ pub(crate) fn unshare_mounts() -> io::Result<()> {
 
 /// Allocates disk blocks for a range of a file without writing them.
 pub(crate) fn allocate(file: &File, at: u64, bytes: u64) -> io::Result<()> {
-    // SAFETY: fallocate takes numbers and touches no memory of ours; the descriptor is open as long as it is borrowed.
+    // SAFETY: fallocate takes numbers and touches no memory of ours; the descriptor is open as long as it is
+    // borrowed.
     let code = unsafe { libc::fallocate(file.as_raw_fd(), 0, at as i64, bytes as i64) };
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
@@ -87,7 +89,8 @@ pub(crate) fn allocate(file: &File, at: u64, bytes: u64) -> io::Result<()> {
 pub(crate) fn shut_down_filesystem(root: &File) -> io::Result<()> {
     const EXT4_IOC_SHUTDOWN: libc::Ioctl = libc::_IOR::<u32>(b'X' as u32, 125);
     const WITHOUT_FLUSH: u32 = 2;
-    // SAFETY: the request reads one u32 through the pointer; the descriptor is open as long as it is borrowed.
+    // SAFETY: the request reads one u32 through the pointer; the descriptor is open as long as it is
+    // borrowed.
     let code = unsafe { libc::ioctl(root.as_raw_fd(), EXT4_IOC_SHUTDOWN, &WITHOUT_FLUSH) };
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
@@ -194,8 +197,8 @@ fn entry(socket: &impl AsFd, events: i16) -> libc::pollfd {
 
 fn poll(entries: &mut [libc::pollfd], wait: Duration) -> io::Result<()> {
     let wait = libc::timespec { tv_sec: wait.as_secs() as i64, tv_nsec: i64::from(wait.subsec_nanos()) };
-    // SAFETY: the entries and the timespec live across the call; a null signal mask means "unchanged". The callers
-    // borrow the sockets, so their descriptors stay open.
+    // SAFETY: the entries and the timespec live across the call; a null signal mask means "unchanged". The
+    // callers borrow the sockets, so their descriptors stay open.
     let code =
         unsafe { libc::ppoll(entries.as_mut_ptr(), entries.len() as u64, &raw const wait, std::ptr::null()) };
     match code {

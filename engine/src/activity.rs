@@ -1,5 +1,6 @@
-//! What a shard reports to operators: its load and latencies, and the traffic of its topics and clients. Counters are
-//! cumulative, and the reader derives rates. The serialized names are part of the native protocol.
+//! What a shard reports to operators: its load and latencies, and the traffic of its topics and clients.
+//! Counters are cumulative, and the reader derives rates. The serialized names are part of the native
+//! protocol.
 
 mod clients;
 mod disk_trend;

@@ -43,20 +43,21 @@ pub trait BackupSource {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes>;
     /// A chunk of records, as [`crate::catch_up::RecordSource::records`] returns it.
     async fn records(&mut self, raft_group: RaftGroupId, range: (Offset, Offset)) -> Result<Records>;
-    /// A chunk of a compacted partition, as [`crate::catch_up::RecordSource::compacted_records_for_backup`] returns it.
+    /// A chunk of a compacted partition, as [`crate::catch_up::RecordSource::compacted_records_for_backup`]
+    /// returns it.
     async fn compacted_records(
         &mut self,
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> Result<CompactedChunk>;
-    /// Several snapshots from one request, during which markers are held back unless `hold_ms` is 0. Unavailable ones
-    /// are empty. A node before release 0.1.2 returns [`Code::Unsupported`].
+    /// Several snapshots from one request, during which markers are held back unless `hold_ms` is 0.
+    /// Unavailable ones are empty. A node before release 0.1.2 returns [`Code::Unsupported`].
     async fn snapshots(&mut self, _raft_groups: &[RaftGroupId], _hold_ms: u64) -> Result<Vec<Bytes>> {
         Err(Error::new(Code::Unsupported, "this source returns snapshots one by one"))
     }
 
-    /// Replaces a run's hold on all replicas, as [`BackupHolds::hold_records`] does, without retries. Returns the disks
-    /// that were too full for it.
+    /// Replaces a run's hold on all replicas, as [`BackupHolds::hold_records`] does, without retries. Returns
+    /// the disks that were too full for it.
     async fn hold_records(
         &mut self,
         _run: u64,
@@ -65,8 +66,8 @@ pub trait BackupSource {
         Err(Error::new(Code::Unsupported, "this source cannot hold records"))
     }
 
-    /// Makes the transaction coordinator hold back markers for at most this time, and returns a token. It is called
-    /// only if there are transactions, and [`BackupSource::snapshots`] is unsupported.
+    /// Makes the transaction coordinator hold back markers for at most this time, and returns a token. It is
+    /// called only if there are transactions, and [`BackupSource::snapshots`] is unsupported.
     async fn hold_markers(&mut self, _timeout_ms: u64) -> Result<u64> {
         Err(Error::new(Code::Unsupported, "this source cannot copy transactions"))
     }
@@ -241,8 +242,8 @@ impl<B: IoBackend> BackupShard<B> {
     /// Durably copies a partition's records up to its snapshot. A compacted partition may end at a newer one.
     ///
     /// # Errors
-    /// [`Code::OffsetOutOfRange`] if the source no longer has the snapshot's records. Otherwise an error of the source,
-    /// an I/O error, or diverging histories.
+    /// [`Code::OffsetOutOfRange`] if the source no longer has the snapshot's records. Otherwise an error of
+    /// the source, an I/O error, or diverging histories.
     pub async fn copy(
         &self,
         raft_group: RaftGroupId,
@@ -330,8 +331,8 @@ impl<B: IoBackend> BackupShard<B> {
     }
 }
 
-/// A partition's snapshot with the log start offset and the share groups of an earlier one. A record that was consumed
-/// in between is delivered again after a restore, because the backup may lack its results.
+/// A partition's snapshot with the log start offset and the share groups of an earlier one. A record that was
+/// consumed in between is delivered again after a restore, because the backup may lack its results.
 ///
 /// # Errors
 /// A snapshot is invalid.

@@ -1,5 +1,5 @@
-//! Replica catch-up. A replica that is far behind installs a snapshot, and then backfills the records that it skipped.
-//! A backfill also repairs corruption, which the scrubber searches for.
+//! Replica catch-up. A replica that is far behind installs a snapshot, and then backfills the records that it
+//! skipped. A backfill also repairs corruption, which the scrubber searches for.
 
 mod backfill;
 mod scrubber;

@@ -1,6 +1,6 @@
 //! Log compaction. The leader commits a [`CompactionOrder`], and every replica
-//! carries it out on its own segments in a *pass*. A pass has as many *rounds* as its keys need to fit into the
-//! key map. Only the [`Cleaner`] does I/O.
+//! carries it out on its own segments in a *pass*. A pass has as many *rounds* as its keys need to fit into
+//! the key map. Only the [`Cleaner`] does I/O.
 //!
 //! The cleaner also removes the finished jobs that lie between the unfinished ones of a queue.
 

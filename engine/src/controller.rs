@@ -243,8 +243,8 @@ impl<B: IoBackend> Controller<B> {
         Ok(self.view().version())
     }
 
-    /// Enables the features that a change's topic settings need, commits it, and waits until every shard of this node has
-    /// applied it.
+    /// Enables the features that a change's topic settings need, commits it, and waits until every shard of
+    /// this node has applied it.
     ///
     /// # Errors
     /// As [`Controller::enable_feature`].

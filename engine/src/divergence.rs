@@ -1,5 +1,5 @@
-//! A replica with committed entries that its leader lacks, because a node on an old copy of its data has voted. It may
-//! have the only copy of acknowledged records, so it accepts nothing that replaces them.
+//! A replica with committed entries that its leader lacks, because a node on an old copy of its data has
+//! voted. It may have the only copy of acknowledged records, so it accepts nothing that replaces them.
 
 use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
@@ -11,8 +11,8 @@ pub(crate) fn record<B: IoBackend>(replica: &dyn RaftReplica<B>) {
     if !replica.log().has_diverged.replace(true) {
         let name = replica.name();
         tracing::error!(topic = %name.topic(), partition = name.partition(),
-            "this replica has committed records that its leader lacks, and stays outside the ISR; see \"An old copy of a \
-             node\" in docs/operate.md");
+            "this replica has committed records that its leader lacks, and stays outside the ISR; see \"An \
+             old copy of a node\" in docs/operate.md");
     }
 }
 

@@ -1,6 +1,7 @@
-//! The detection of a drive that is slower than its peers. Once per tick, a shard times one entry that it leads: until its
-//! own write is durable, and until the followers alone are a majority. Both store the same entry, so a load that slows all
-//! drives shows no difference. It also times one entry that it follows, because a drive may never lead.
+//! The detection of a drive that is slower than its peers. Once per tick, a shard times one entry that it
+//! leads: until its own write is durable, and until the followers alone are a majority. Both store the same
+//! entry, so a load that slows all drives shows no difference. It also times one entry that it follows,
+//! because a drive may never lead.
 
 mod detector;
 mod follower_probe;
@@ -132,7 +133,8 @@ impl DriveMonitor {
             let directory = log.data_dir().display();
             match evidence.map(|Sample { own, peers }| (own.as_micros() as u64, peers.as_micros() as u64)) {
                 Some((write_us, peers_us)) => tracing::warn!(%directory, write_us, peers_us,
-                    "the drive is slower than those of the other replicas; leaders avoid it until it recovers"),
+                    "the drive is slower than those of the other replicas; leaders avoid it until it \
+                     recovers"),
                 None => tracing::info!(%directory, "the slow drive has recovered"),
             }
         }

@@ -157,7 +157,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
     /// Commits a command to the offsets log.
     ///
     /// # Errors
-    /// The state machine rejects the command, this node is not the active coordinator, or it is shutting down.
+    /// The state machine rejects the command, this node is not the active coordinator, or it is shutting
+    /// down.
     pub async fn commit(&self, command: &Command) -> Result<Outcome> {
         let outcome = self.propose(command)?.receive().await.ok_or_else(shutting_down)??;
         // The transaction coordinator logs its own rejections.

@@ -1,9 +1,11 @@
-//! The health of a partition. Its leader computes it, and every command, console page and metric shows that result.
+//! The health of a partition. Its leader computes it, and every command, console page and metric shows that
+//! result.
 
 use flumen_model::NodeId;
 use std::collections::BTreeMap;
 
-/// The most severe condition of a partition, ordered from the best to the worst. The protocols carry its name.
+/// The most severe condition of a partition, ordered from the best to the worst. The protocols carry its
+/// name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum PartitionStatus {

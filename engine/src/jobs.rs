@@ -1,5 +1,5 @@
-//! The background jobs of a shard. Each is a type in a folder of its own that owns its state and its tasks, and sees
-//! the shard through a `ShardHandle`. A new job is a field here, and `Shard::start` starts it.
+//! The background jobs of a shard. Each is a type in a folder of its own that owns its state and its tasks,
+//! and sees the shard through a `ShardHandle`. A new job is a field here, and `Shard::start` starts it.
 
 use crate::backup::BackupHolds;
 use crate::catch_up::{CatchUp, RecordSource, Scrubber};

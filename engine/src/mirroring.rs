@@ -1,4 +1,5 @@
-//! The mirrored partitions of a shard, and the admission of their appends. The fetcher in `flumen-mirror` drives them.
+//! The mirrored partitions of a shard, and the admission of their appends. The fetcher in `flumen-mirror`
+//! drives them.
 
 use crate::partition::{MirrorLog, Partition};
 use crate::shard::ShardHandle;
@@ -90,7 +91,8 @@ impl<B: IoBackend> MirrorWriter<B> {
         result
     }
 
-    /// Waits until the journal and the partition have capacity for a batch. The topic's size limit does not apply.
+    /// Waits until the journal and the partition have capacity for a batch. The topic's size limit does not
+    /// apply.
     ///
     /// # Errors
     /// The batch can never fit, the disk is full, or the partition's followers do not respond.

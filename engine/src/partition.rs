@@ -328,7 +328,10 @@ impl<B: IoBackend> Partition<B> {
         if let Some(directory) = full.map(Path::display) {
             return Err(self.error(
                 Code::DiskFull,
-                &format!("the disk is full at {directory}; delete topics, shorten retention or add space (reads still work)"),
+                &format!(
+                    "the disk is full at {directory}; delete topics, shorten retention or add space (reads \
+                     still work)"
+                ),
             ));
         }
         match self.role.get() {
@@ -569,8 +572,8 @@ impl<B: IoBackend> Partition<B> {
     }
 }
 
-/// Applies a topic's rules for records to a valid batch, and returns the number of its scheduled jobs. The records of a
-/// compressed batch were checked on its connection's core.
+/// Applies a topic's rules for records to a valid batch, and returns the number of its scheduled jobs. The
+/// records of a compressed batch were checked on its connection's core.
 #[inline]
 fn check_records(
     batch: &BatchView<'_>,

@@ -59,8 +59,8 @@ impl PartitionName {
         self.raft_group
     }
 
-    /// An error about this partition. Like [`Error::new`] it allocates once and does no formatting, so it suits
-    /// the hot path.
+    /// An error about this partition. Like [`Error::new`] it allocates once and does no formatting, so it
+    /// suits the hot path.
     pub fn error(&self, code: Code, message: &str) -> Error {
         Error::new(code, ["partition ", &self.text, ": ", message].concat())
     }

@@ -1,5 +1,6 @@
-//! The reader of one stored batch. It validates the records and returns each with its stored bytes. It decompresses in
-//! steps, and copies only records that span two of them. The record layout is in [`flumen_model::records`].
+//! The reader of one stored batch. It validates the records and returns each with its stored bytes. It
+//! decompresses in steps, and copies only records that span two of them. The record layout is in
+//! [`flumen_model::records`].
 
 use flumen_model::batch::{BatchView, Compression};
 use flumen_model::error::{Code, Error, Result};
@@ -13,7 +14,8 @@ const RECORD_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 const COPY_BYTES_MAX: usize = 64 * 1024;
 /// The longest encoding of a record's length.
 const LENGTH_BYTES_MAX: usize = 5;
-/// The estimated costs of parsing a record and hashing a short key, and of starting a decoder or one of its steps.
+/// The estimated costs of parsing a record and hashing a short key, and of starting a decoder or one of its
+/// steps.
 const RECORD_NANOS: usize = 40;
 const DECODER_NANOS: usize = 2_000;
 /// The estimated cost of parsing one of a record's headers.
@@ -74,7 +76,8 @@ pub(crate) struct RecordReader<'a> {
 }
 
 impl<'a> RecordReader<'a> {
-    /// The first steps verify the batch's checksum, since a rewritten batch gets a new one that would hide corruption.
+    /// The first steps verify the batch's checksum, since a rewritten batch gets a new one that would hide
+    /// corruption.
     pub(crate) fn new(batch: BatchView<'a>) -> Result<RecordReader<'a>> {
         Ok(RecordReader {
             crc: Some(SlicedCrc::default()),

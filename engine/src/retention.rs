@@ -1,6 +1,6 @@
-//! Deletion by retention. A node's own configuration and clock are not enough to delete records: both may be wrong, and
-//! a deletion reaches every replica. The [`RetentionCoordinator`] derives a [`RetentionPolicy`] from those of all nodes,
-//! and each shard's [`RetentionEnforcer`] applies it.
+//! Deletion by retention. A node's own configuration and clock are not enough to delete records: both may be
+//! wrong, and a deletion reaches every replica. The [`RetentionCoordinator`] derives a [`RetentionPolicy`]
+//! from those of all nodes, and each shard's [`RetentionEnforcer`] applies it.
 
 mod announcements;
 mod append_times;

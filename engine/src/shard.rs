@@ -1,7 +1,7 @@
 //! One shard: its partitions, its log and, on shard 0, the controller and the group coordinator. Appends are
 //! proposed to Raft. Raft hands back what must be persisted (a `Ready`), which goes to the journal (the
-//! write-ahead log); once it is durable, commits and acknowledgements follow. Nothing blocks between a batch's
-//! arrival and its acknowledgement.
+//! write-ahead log); once it is durable, commits and acknowledgements follow. Nothing blocks between a
+//! batch's arrival and its acknowledgement.
 
 mod activity;
 mod apply_metadata;
@@ -169,7 +169,8 @@ impl<B: IoBackend> Shard<B> {
         self.node
     }
 
-    /// The limits with which the node started. Read a [live setting](flumen_model::node::live) from [`Shard::live`].
+    /// The limits with which the node started. Read a [live setting](flumen_model::node::live) from
+    /// [`Shard::live`].
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
@@ -224,8 +225,9 @@ impl<B: IoBackend> Shard<B> {
         self.drive_state
     }
 
-    /// Whether the shard has no replicas, whatever this view places on it. Its drive has failed, or is a replacement that
-    /// the view does not know: empty replicas must never vote under the ids of the lost ones.
+    /// Whether the shard has no replicas, whatever this view places on it. Its drive has failed, or is a
+    /// replacement that the view does not know: empty replicas must never vote under the ids of the lost
+    /// ones.
     pub fn is_offline(&self, view: &MetadataView) -> bool {
         self.drive_state.has_failed
             || view.drive((self.node, self.id)).generation != self.drive_state.generation
@@ -248,7 +250,8 @@ impl<B: IoBackend> Shard<B> {
         let view = self.view.borrow();
         let Some((topic, placed)) = view.partition(raft_group) else {
             let message = format!(
-                "unknown partition (Raft group {raft_group}); its topic may have been deleted, so refresh metadata"
+                "unknown partition (Raft group {raft_group}); its topic may have been deleted, so refresh \
+                 metadata"
             );
             return Error::new(Code::UnknownTopic, message);
         };
@@ -267,7 +270,8 @@ impl<B: IoBackend> Shard<B> {
             Some(_) if self.is_offline(&view) => (
                 Code::NotLeader,
                 format!(
-                    "this node's replica of partition {topic}/{number} is on a failed drive; see `flumen status`"
+                    "this node's replica of partition {topic}/{number} is on a failed drive; see `flumen \
+                     status`"
                 ),
             ),
             Some(_) => (Code::NotReady, format!("partition {topic}/{number} is being created; retry")),
@@ -390,8 +394,8 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Waits until reads of some partitions see every record that was acknowledged as durable before this call. A request that
-    /// reads records or end offsets starts with this.
+    /// Waits until reads of some partitions see every record that was acknowledged as durable before this
+    /// call. A request that reads records or end offsets starts with this.
     pub async fn wait_for_acked(&self, is_read: impl Fn(RaftGroupId) -> bool) {
         // Boxed, because few requests wait.
         if let Some(applied) =

@@ -1,5 +1,5 @@
-//! The stall recorder: it splits the time of each slow ack into stages, and keeps their totals and the slowest
-//! ack. A fast ack is only counted in histograms.
+//! The stall recorder: it splits the time of each slow ack into stages, and keeps their totals and the
+//! slowest ack. A fast ack is only counted in histograms.
 
 use crate::activity::Latencies;
 use flumen_io::Mono;

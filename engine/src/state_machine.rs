@@ -50,8 +50,8 @@ pub trait StateMachine {
     }
 }
 
-/// An ordinary rejection concerns only the proposer. A command that this build does not support would make this
-/// replica diverge, and becomes the outer error.
+/// An ordinary rejection concerns only the proposer. A command that this build does not support would make
+/// this replica diverge, and becomes the outer error.
 pub(crate) fn reject_unsupported<T>(applied: Result<T>) -> Result<Result<T>> {
     match applied {
         Err(error) if error.code == Code::Unsupported => Err(error),

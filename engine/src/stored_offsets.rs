@@ -38,7 +38,8 @@ pub async fn end_of_exhausted_batch(
     is_exhausted.then(|| batch.next_offset())
 }
 
-/// Which offsets have a user's record, given the result of a read at `from`. It may not cover all the batches.
+/// Which offsets have a user's record, given the result of a read at `from`. It may not cover all the
+/// batches.
 pub(crate) async fn stored_offsets(backend: &impl IoBackend, from: Offset, runs: &[Bytes]) -> StoredOffsets {
     let mut stored = StoredOffsets::new(from);
     for batch in runs.iter().flat_map(|run| Batches::new(run)) {

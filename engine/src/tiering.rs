@@ -1,5 +1,6 @@
-//! Tiered storage. A leader uploads its stable records and a new manifest, verifies both, and commits the manifest's name.
-//! Only then do the replicas delete local records. Each pass derives its work from the state, so no event can be missed.
+//! Tiered storage. A leader uploads its stable records and a new manifest, verifies both, and commits the
+//! manifest's name. Only then do the replicas delete local records. Each pass derives its work from the
+//! state, so no event can be missed.
 
 pub mod api;
 mod archive;
@@ -62,7 +63,8 @@ const PASS_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(500);
 /// The partitions of a shard that change the store at the same time.
 const WORKERS_MAX: usize = 16;
 const BACKGROUND_AUDITS_MAX: usize = 4;
-/// On average, a leader compares all objects with its manifest after this many upload intervals: daily by default.
+/// On average, a leader compares all objects with its manifest after this many upload intervals: daily by
+/// default.
 const SWEEP_INTERVALS: u64 = 24;
 
 /// What the parts of this job share.
@@ -236,7 +238,8 @@ impl<B: IoBackend> TieredStorage<B> {
         partitions.len() as u32
     }
 
-    /// Reports that this node has found the marker of `flumen tiering set`. A first store is set only if all nodes do.
+    /// Reports that this node has found the marker of `flumen tiering set`. A first store is set only if all
+    /// nodes do.
     pub fn note_probe(&self) {
         if !self.context.may_have_objects() {
             self.context.node.borrow().sharing.confirm();
@@ -272,7 +275,8 @@ impl<B: IoBackend> TieredStorage<B> {
             .map_or_else(|| TieredReplica::new(&self.context, partition).report(), |replica| replica.report())
     }
 
-    /// Starts or continues an operator's task for a partition that this shard leads. `None` until it has ended.
+    /// Starts or continues an operator's task for a partition that this shard leads. `None` until it has
+    /// ended.
     pub fn poll_task(
         &self,
         partition: &Partition<B>,
@@ -287,7 +291,8 @@ impl<B: IoBackend> TieredStorage<B> {
         archive::list(&self.client(url, 0)).await
     }
 
-    /// Whether another node may be better for a Raft group, because that needs the store and a recent check has failed.
+    /// Whether another node may be better for a Raft group, because that needs the store and a recent check
+    /// has failed.
     pub(crate) fn lacks_store_for(&self, raft_group: RaftGroupId) -> bool {
         let is_tiered = || {
             self.replicas.borrow().get(&raft_group).is_some_and(|one| one.partition.settings().is_tiered())

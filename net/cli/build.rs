@@ -1,5 +1,6 @@
-//! Build script that sets `FLUMEN_COMMIT` (the abbreviated commit, or `unknown`) and `FLUMEN_VERSION` (the text of `--version`).
-//! A build without git history can name its commit in the environment variable `FLUMEN_COMMIT`.
+//! Build script that sets `FLUMEN_COMMIT` (the abbreviated commit, or `unknown`) and `FLUMEN_VERSION` (the
+//! text of `--version`). A build without git history can name its commit in the environment variable
+//! `FLUMEN_COMMIT`.
 
 use std::path::Path;
 use std::process::Command;
@@ -25,8 +26,8 @@ fn checked_out_commit() -> Option<String> {
     Some(commit)
 }
 
-/// Watches a file of the git directory. A packed branch has no file until its next commit, and Cargo would rerun the script at
-/// every build for a missing path: then the directory is watched.
+/// Watches a file of the git directory. A packed branch has no file until its next commit, and Cargo would
+/// rerun the script at every build for a missing path: then the directory is watched.
 fn rerun_if_changed(name: &str) {
     let Some(path) = git(&["rev-parse", "--git-path", name]) else { return };
     if let Some(existing) = Path::new(ROOT).join(path).ancestors().find(|path| path.exists()) {

@@ -183,8 +183,8 @@ impl LogView {
         }
     }
 
-    /// Copies the payloads that have stayed in memory since the last call. A payload may be a small part of a receive
-    /// buffer, which it must not pin while a replica is offline.
+    /// Copies the payloads that have stayed in memory since the last call. A payload may be a small part of a
+    /// receive buffer, which it must not pin while a replica is offline.
     pub(crate) fn detach_old(&mut self) {
         let (detached, old) = self.detach_marks;
         let first = self.entries.partition_point(|entry| entry.index <= detached);

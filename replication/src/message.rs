@@ -23,14 +23,15 @@ pub(crate) const QUIESCE_CONTEXT: &[u8] = b"rests";
 /// The context of an append response that is only a receipt.
 pub(crate) const RECEIPT_CONTEXT: &[u8] = b"receipt";
 
-/// A hint in a heartbeat response: the sender's drive is slower than its peers. Hints use a field that Raft and earlier
-/// releases ignore there.
+/// A hint in a heartbeat response: the sender's drive is slower than its peers. Hints use a field that Raft
+/// and earlier releases ignore there.
 pub(crate) const HINT_SLOW: u64 = 1;
 /// A hint: consumers read from the sender, so it needs each new commit index at once.
 pub(crate) const HINT_READERS: u64 = 2;
 /// The sender's node fails to reach the object store that the Raft group needs.
 pub(crate) const HINT_NO_STORE: u64 = 4;
-/// In the last heartbeat: the quiescence rests on node heartbeats. In its response: the sender has quiesced likewise.
+/// In the last heartbeat: the quiescence rests on node heartbeats. In its response: the sender has quiesced
+/// likewise.
 const ON_NODE_HEARTBEATS: u64 = 8;
 /// In the last heartbeat: a member is down, and may lack entries.
 const WITHOUT_MEMBER: u64 = 16;
@@ -204,8 +205,8 @@ impl Message {
         batches.map(|entry| &entry.data)
     }
 
-    /// Copies commands, and batches below `small` bytes, into their own allocations. They are kept for long, and would
-    /// pin the whole receive buffer.
+    /// Copies commands, and batches below `small` bytes, into their own allocations. They are kept for long,
+    /// and would pin the whole receive buffer.
     pub fn copy_small_payloads(mut self, small: usize) -> Message {
         for entry in self
             .0

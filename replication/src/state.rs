@@ -55,7 +55,8 @@ pub struct Restored {
 pub enum RestoredError {
     /// The indexes are out of order.
     #[error(
-        "recovered state is out of order: start {start} <= applied {applied} <= commit {commit} <= last {last} must hold"
+        "recovered state is out of order: start {start} <= applied {applied} <= commit {commit} <= last \
+         {last} must hold"
     )]
     Order {
         /// Start of the log.

@@ -83,14 +83,15 @@ Examples:
   flumen tune plan --profile latency --cores 2-7
   flumen tune apply --profile throughput --data /mnt/nvme/flumen --skip irq")]
 pub struct PlanArgs {
-    /// The node's configuration file, for `cores` and `data` [default: /etc/flumen/flumen.toml, if it exists].
+    /// The node's configuration file, for `cores` and `data` [default: /etc/flumen/flumen.toml, if it
+    /// exists].
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// What to optimize.
     #[arg(long, value_enum, default_value = "latency")]
     pub profile: TuneProfile,
-    /// The data directory, whose disks are tuned. It need not exist yet. Can be repeated [default: `data` in the
-    /// configuration, or /var/lib/flumen].
+    /// The data directory, whose disks are tuned. It need not exist yet. Can be repeated [default: `data` in
+    /// the configuration, or /var/lib/flumen].
     #[arg(long, value_name = "DIR")]
     pub data: Vec<PathBuf>,
     /// The node's `cores` setting. The latency profile moves network interrupts to the other CPUs.
@@ -124,8 +125,8 @@ pub struct CheckArgs {
     /// The node's configuration file, for `data`.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The data directory, whose filesystem and disks are checked. It need not exist yet. Can be repeated [default: `data` in the
-    /// configuration, or /var/lib/flumen].
+    /// The data directory, whose filesystem and disks are checked. It need not exist yet. Can be repeated
+    /// [default: `data` in the configuration, or /var/lib/flumen].
     #[arg(long, value_name = "DIR")]
     pub data: Vec<PathBuf>,
     /// Exit with code 1 if there is a warning.

@@ -46,8 +46,8 @@ impl Mount {
     }
 }
 
-/// One line of mountinfo (proc_pid_mountinfo(5)): `id parent major:minor root point options [optional…] - type
-/// source super-options`.
+/// One line of mountinfo (proc_pid_mountinfo(5)): `id parent major:minor root point options [optional…] -
+/// type source super-options`.
 fn parse_mount(line: &str) -> Option<Mount> {
     let (left, right) = line.split_once(" - ")?;
     let left: Vec<&str> = left.split(' ').collect();

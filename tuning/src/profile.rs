@@ -288,8 +288,9 @@ pub fn save_profile(directory: &Path, profile: &Profile) -> io::Result<PathBuf> 
     Ok(path)
 }
 
-const HEADER: &str = "# What `flumen tune probe` measured here. A node reads durable_write and compares the fingerprint.\n\
-                      # Times are microseconds; each figure is the median of its repeats.\n\n";
+const HEADER: &str = "# What `flumen tune probe` measured here. A node reads durable_write and compares the \
+    fingerprint.\n\
+    # Times are microseconds; each figure is the median of its repeats.\n\n";
 
 #[cfg(test)]
 #[path = "profile_tests.rs"]

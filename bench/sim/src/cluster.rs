@@ -15,7 +15,8 @@
 //! - `hardware` adds slow and failed drives, racks and five replicas.
 //! - `standby` adds a second cluster, which mirrors the first and is promoted.
 //! - `tiering` adds an object store.
-//! - `impatient` has a script of its own, whose operator waits for nothing. So has `idle`, without a steady load.
+//! - `impatient` has a script of its own, whose operator waits for nothing. So has `idle`, without a steady
+//!   load.
 //! - `sequenced` adds a topic with memory acks or conditional appends, written through `native_client`.
 //! - `security` adds logins, and users whose rights are granted and revoked.
 //! - [`topology`] adds, removes and replaces nodes, and reassigns partitions.

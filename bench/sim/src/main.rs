@@ -233,7 +233,9 @@ impl Campaign {
         let name = verdict.plan.scenario;
         let steps = verdict.plan.steps;
         println!(
-            "\nagain: cargo run --profile simulation -p flumen-sim -- --seed {seed} --scenario {name} --steps {steps} --trace"
+            "\n\
+             again: cargo run --profile simulation -p flumen-sim -- --seed {seed} --scenario {name} --steps \
+             {steps} --trace"
         );
     }
 

@@ -90,12 +90,14 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disk-errors",
-        about: "A read, a write or an fsync fails a few times per incarnation; the node exits and is restarted.",
+        about: "A read, a write or an fsync fails a few times per incarnation; the node exits and is \
+            restarted.",
         faults: &[Fault::DiskErrors, Fault::Kill],
     },
     Scenario {
         name: "full-disk",
-        about: "The disk is full for a while, at least once per incarnation, and then has enough free space again.",
+        about: "The disk is full for a while, at least once per incarnation, and then has enough free space \
+            again.",
         faults: &[Fault::FullDisk, Fault::Kill],
     },
     Scenario {
@@ -110,7 +112,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rot",
-        about: "Single bits flip in journal and segments between two incarnations, never together with a crash.",
+        about: "Single bits flip in journal and segments between two incarnations, never together with a \
+            crash.",
         faults: &[Fault::BitRot],
     },
     Scenario {

@@ -75,7 +75,8 @@ impl Disk {
         }
     }
 
-    /// Durable writes to new blocks, one at a time: the upper bound for the journal bypass, until segments are recycled.
+    /// Durable writes to new blocks, one at a time: the upper bound for the journal bypass, until segments
+    /// are recycled.
     pub fn appends(testbed: &Arc<Testbed>) -> Disk {
         let about = "pwrite of 1 MiB, O_DIRECT and O_DSYNC, preallocated blocks; one at a time";
         Disk { name: "append_1m", about, access: Access::Append, ..Disk::writes(testbed) }

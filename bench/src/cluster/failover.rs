@@ -1,6 +1,6 @@
-//! The failover benchmark: kills the leader of several partitions under load, and measures how long each takes
-//! to accept writes again. Every round starts its own cluster, so that no nodes run while other parts are
-//! measured.
+//! The failover benchmark: kills the leader of several partitions under load, and measures how long each
+//! takes to accept writes again. Every round starts its own cluster, so that no nodes run while other parts
+//! are measured.
 
 use super::context::{Phase, RunContext, Workload};
 use super::faults::FaultInjector;
@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const PARTITIONS: i32 = 12;
-/// A few hundred batches per second, so that the machine is not saturated. The interval is the resolution of the result.
+/// A few hundred batches per second, so that the machine is not saturated. The interval is the resolution of
+/// the result.
 const WORKLOAD: Workload = Workload {
     topics: &[("failover", PARTITIONS)],
     writers: 1,

@@ -1,5 +1,6 @@
-//! A disk for one node that can be filled, frozen and broken: a loop-mounted ext4 image in a private mount namespace. The mount
-//! disappears with the last process that uses it, however that exits. Needs root and mkfs.ext4.
+//! A disk for one node that can be filled, frozen and broken: a loop-mounted ext4 image in a private mount
+//! namespace. The mount disappears with the last process that uses it, however that exits. Needs root and
+//! mkfs.ext4.
 
 use crate::error::failed;
 use crate::sys;

@@ -1,5 +1,5 @@
-//! Transactions that move money between partitions while faults are injected. The cluster, and a backup that is taken
-//! under this load, must have every committed transfer whole, and nothing of an aborted one.
+//! Transactions that move money between partitions while faults are injected. The cluster, and a backup that
+//! is taken under this load, must have every committed transfer whole, and nothing of an aborted one.
 
 use super::context::RunContext;
 use super::findings::Kind;
@@ -53,7 +53,8 @@ impl Transfers {
         Ok(Transfers { context: context.clone(), ledger, running, producers: producers.into() })
     }
 
-    /// Takes a backup, stops the producers, and audits the cluster and the backup. Returns the number of commits.
+    /// Takes a backup, stops the producers, and audits the cluster and the backup. Returns the number of
+    /// commits.
     pub(super) fn finish(self, dir: &Path, members: &Arc<dyn Members>) -> Result<u64> {
         let Transfers { context, ledger, running, producers } = self;
         let mut restored = layout::members(dir, SHARDS, 1)?.remove(0);

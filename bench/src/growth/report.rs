@@ -108,8 +108,8 @@ impl Curve {
             self.tenfold_disk.map(|disk| format!(". The bare disk took {} times as long", times(disk)));
         let disk = disk.unwrap_or_default();
         format!(
-            "ten times the size: {time} times the time, {memory} times the memory; at most {TENFOLD_MAX}: {verdict}. \
-             Without its waits: {cpu} times the node's CPU time{disk}"
+            "ten times the size: {time} times the time, {memory} times the memory; at most {TENFOLD_MAX}: \
+             {verdict}. Without its waits: {cpu} times the node's CPU time{disk}"
         )
     }
 
@@ -207,8 +207,8 @@ impl Report {
         let mut page = html::begin("flumen bench growth");
         let _ = write!(
             page,
-            "<header><h1>flumen bench growth</h1><p class=\"sub\">Medians of the rounds, as multiples of the smallest size's; \
-             both axes logarithmic.</p></header>"
+            "<header><h1>flumen bench growth</h1><p class=\"sub\">Medians of the rounds, as multiples of the \
+             smallest size's; both axes logarithmic.</p></header>"
         );
         self.curves.iter().for_each(|curve| curve.section(&mut page));
         let _ = write!(page, "<section class=\"facts\">");

@@ -153,7 +153,8 @@ fn process_ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// Reads, writes, sectors written and flushes of a block device's `stat` (kernel: `Documentation/block/stat`).
+/// Reads, writes, sectors written and flushes of a block device's `stat` (kernel:
+/// `Documentation/block/stat`).
 fn disk_counts(stat: &str) -> Option<[u64; 4]> {
     let counts = numbers(stat);
     Some([*counts.first()?, *counts.get(4)?, *counts.get(6)?, counts.get(15).copied().unwrap_or(0)])

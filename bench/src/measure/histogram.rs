@@ -52,7 +52,8 @@ impl Histogram {
         self.0.len()
     }
 
-    /// The latency at or below which a share `quantile` (0 to 1) of the values lies, in microseconds; 0 when empty.
+    /// The latency at or below which a share `quantile` (0 to 1) of the values lies, in microseconds; 0 when
+    /// empty.
     pub fn quantile_us(&self, quantile: f64) -> f64 {
         if self.0.is_empty() { 0.0 } else { micros(self.0.value_at_quantile(quantile)) }
     }

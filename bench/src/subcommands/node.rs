@@ -65,8 +65,8 @@ pub fn open_parked(
     begin(start, environment.suffix(backend), environment, nodes)
 }
 
-/// Starts a node that enforces security with the files of `flumen security init`. Its loads run as an ordinary
-/// user, beside `other_acls` ACLs of other users.
+/// Starts a node that enforces security with the files of `flumen security init`. Its loads run as an
+/// ordinary user, beside `other_acls` ACLs of other users.
 pub fn open_secured(
     name: &str,
     files: &Path,

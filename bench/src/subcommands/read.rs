@@ -14,7 +14,8 @@ use crate::subject::{Load, Nodes, Until};
 use flumen_model::error::Result;
 use std::sync::Arc;
 
-/// Stored before the first round: several times what caches and journals hold, so that reads come from segments.
+/// Stored before the first round: several times what caches and journals hold, so that reads come from
+/// segments.
 pub(super) const STORED_BYTES: u64 = 2 << 30;
 /// Appends per second, with and without a concurrent reader.
 pub(super) const RATE: f64 = 1_000.0;

@@ -71,8 +71,8 @@ impl NodeUnderTest {
         Box::new(self.produce_part(name, load, press))
     }
 
-    /// Like [`NodeUnderTest::produce`], with the storm aimed at another node on the same CPUs. It shows how much of
-    /// a storm's effect is the machine's.
+    /// Like [`NodeUnderTest::produce`], with the storm aimed at another node on the same CPUs. It shows how
+    /// much of a storm's effect is the machine's.
     pub fn produce_beside(
         &self,
         neighbor: &NodeUnderTest,

@@ -33,8 +33,8 @@ pub fn root() -> PathBuf {
     Path::new(&here).ancestors().nth(2).expect("this crate is two levels below the root").to_path_buf()
 }
 
-/// The names in the root folder that git tracks, sorted. Untracked entries are the user's own, such as the data
-/// directories of the README's commands.
+/// The names in the root folder that git tracks, sorted. Untracked entries are the user's own, such as the
+/// data directories of the README's commands.
 ///
 /// # Errors
 /// Git is missing or lists no file, as in a source archive.

@@ -1,7 +1,7 @@
 //! The I/O backend that is chosen at run time.
 //!
-//! The node is generic over [`IoBackend`](crate::IoBackend), so each backend type compiles another copy of it.
-//! The binary runs it on [`AnyBackend`] and so holds one copy. That costs a predictable branch per call.
+//! The node is generic over [`IoBackend`](crate::IoBackend), so each backend type compiles another copy of
+//! it. The binary runs it on [`AnyBackend`] and so holds one copy. That costs a predictable branch per call.
 
 mod backend;
 mod future;

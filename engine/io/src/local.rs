@@ -1,6 +1,6 @@
 //! Single-core async primitives: an allocation-free notification, a queue, a semaphore, select, join and
-//! timeout. They use plain `Rc` and `Cell` and work on any backend. They never cross cores or block, and hold no
-//! borrow across an await or a wake-up.
+//! timeout. They use plain `Rc` and `Cell` and work on any backend. They never cross cores or block, and hold
+//! no borrow across an await or a wake-up.
 
 mod map;
 mod scan_pacer;

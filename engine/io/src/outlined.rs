@@ -1,7 +1,7 @@
 //! A future adapter that decides where the compiler puts the machine code of a task.
 //!
-//! rustc compiles an `async` block, with all that it awaits, in the codegen unit that polls or boxes it. Without
-//! this adapter, the unit of `spawn` would hold all tasks, and take minutes on one core.
+//! rustc compiles an `async` block, with all that it awaits, in the codegen unit that polls or boxes it.
+//! Without this adapter, the unit of `spawn` would hold all tasks, and take minutes on one core.
 
 use pin_project_lite::pin_project;
 use std::future::Future;

@@ -1,4 +1,5 @@
-//! Test helpers that run tests again with forbidden system calls. The contract tests include this file by its path.
+//! Test helpers that run tests again with forbidden system calls. The contract tests include this file by its
+//! path.
 
 use crate::skip::skip;
 use std::io;
@@ -45,6 +46,7 @@ fn forbid(command: &mut Command, calls: &[(libc::c_long, libc::c_int)]) {
         };
         if failed { Err(io::Error::last_os_error()) } else { Ok(()) }
     };
-    // SAFETY: between fork and exec the closure makes two system calls; it takes no lock and allocates nothing.
+    // SAFETY: between fork and exec the closure makes two system calls; it takes no lock and allocates
+    // nothing.
     unsafe { command.pre_exec(install) };
 }

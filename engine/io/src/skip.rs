@@ -1,9 +1,10 @@
-//! The report of a test that cannot run on this machine. The tests of other crates include this file by its path.
+//! The report of a test that cannot run on this machine. The tests of other crates include this file by its
+//! path.
 
 use std::io::Write;
 
-/// Prints the test's name and the reason. Rust's test harness cannot ignore a test that has started, so it still
-/// counts as passed, unless `CI_STRICT` is set.
+/// Prints the test's name and the reason. Rust's test harness cannot ignore a test that has started, so it
+/// still counts as passed, unless `CI_STRICT` is set.
 pub(crate) fn skip(reason: &str) {
     let thread = std::thread::current();
     let line = format!("\nskipped: {}: {}\n", thread.name().unwrap_or("a test"), reason.trim_end());

@@ -13,7 +13,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The contents of an unzeroed buffer in the simulator and in debug builds. They must reach no file and no client.
+/// The contents of an unzeroed buffer in the simulator and in debug builds. They must reach no file and no
+/// client.
 pub const STALE_BYTE: u8 = 0xa5;
 
 /// The index of a core, from 0. Not a CPU number.
@@ -126,8 +127,8 @@ pub trait IoBackend: Clone + 'static {
 
     /// The monotonic clock.
     fn now(&self) -> Mono;
-    /// The last reading of that clock on this core, which is no older than the current poll of the task. It costs nothing,
-    /// and suits metrics and timeouts, but not leases or time slices.
+    /// The last reading of that clock on this core, which is no older than the current poll of the task. It
+    /// costs nothing, and suits metrics and timeouts, but not leases or time slices.
     fn recent(&self) -> Mono {
         self.now()
     }
@@ -152,8 +153,9 @@ pub trait IoBackend: Clone + 'static {
     fn yield_now(&self) -> impl Future<Output = ()> + 'static;
 
     /// Runs CPU-bound work that would stall a core, such as a signature or a password hash, on a low-priority
-    /// thread. The work is queued at the first poll, or later if this core's share of the queue is full. Dropping
-    /// the future discards work that has not started. In simulation the work runs on the core, after a delay.
+    /// thread. The work is queued at the first poll, or later if this core's share of the queue is full.
+    /// Dropping the future discards work that has not started. In simulation the work runs on the core, after
+    /// a delay.
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -192,7 +194,8 @@ pub trait IoBackend: Clone + 'static {
     /// reach the disk.
     fn buf_unzeroed(&self, len: usize) -> Self::Buf;
 
-    /// Takes this much more memory for buffers from the kernel, in the background, if the backend keeps such memory.
+    /// Takes this much more memory for buffers from the kernel, in the background, if the backend keeps such
+    /// memory.
     fn prefault(&self, _bytes: usize) {}
 
     /// Opens a file for direct I/O.
@@ -248,7 +251,8 @@ pub trait Buf: Sized + 'static {
     fn bytes_mut(&mut self) -> &mut [u8];
     /// Shortens the buffer to fewer blocks, which leaves space for the tail of [`Buf::freeze`].
     fn truncate(&mut self, len: usize);
-    /// The bytes followed by `tail`, to be shared with any core. A backend whose buffers are bound to a core copies them.
+    /// The bytes followed by `tail`, to be shared with any core. A backend whose buffers are bound to a core
+    /// copies them.
     fn freeze(self, tail: &[u8]) -> Bytes {
         [self.bytes(), tail].concat().into()
     }
@@ -281,7 +285,8 @@ pub trait File: Clone + 'static {
         self.read_at(position, len)
     }
 
-    /// Like [`File::read_at`], into some blocks of a buffer. Returns the number of bytes read, and the buffer.
+    /// Like [`File::read_at`], into some blocks of a buffer. Returns the number of bytes read, and the
+    /// buffer.
     fn read_into(
         &self,
         mut buf: Self::Buf,

@@ -62,7 +62,8 @@ fn count(counter: &AtomicU64) {
 
 fn limit_memlock() {
     let limit = libc::rlimit { rlim_cur: MEMLOCK_BYTES, rlim_max: MEMLOCK_BYTES };
-    // SAFETY: the pointer is valid for the call, which only reads from it. Lowering a limit is always allowed.
+    // SAFETY: the pointer is valid for the call, which only reads from it. Lowering a limit is always
+    // allowed.
     let failed = unsafe { libc::setrlimit(libc::RLIMIT_MEMLOCK, &limit) };
     assert_eq!(failed, 0, "the memlock limit can be lowered to {MEMLOCK_BYTES}");
 }

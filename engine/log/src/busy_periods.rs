@@ -1,4 +1,5 @@
-//! The recent periods of an activity that can delay acks. The stall recorder compares them with a slow ack's times.
+//! The recent periods of an activity that can delay acks. The stall recorder compares them with a slow ack's
+//! times.
 
 use flumen_io::{IoBackend, Mono};
 use std::cell::{Cell, RefCell};

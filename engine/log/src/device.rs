@@ -1,4 +1,5 @@
-//! The counters through which the shards of one device share the pace of their background I/O, and its health.
+//! The counters through which the shards of one device share the pace of their background I/O, and its
+//! health.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

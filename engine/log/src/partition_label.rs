@@ -1,6 +1,6 @@
-//! The name of a partition in logs and errors. A checkpoint stores only the topic's id, so the engine supplies
-//! the topic's name once it has loaded the metadata. Until then the label gives the id, which is also the name of
-//! the topic's directory.
+//! The name of a partition in logs and errors. A checkpoint stores only the topic's id, so the engine
+//! supplies the topic's name once it has loaded the metadata. Until then the label gives the id, which is
+//! also the name of the topic's directory.
 
 use flumen_model::{Error, PartitionNumber, RaftGroupId, TopicId};
 use std::cell::OnceCell;
@@ -17,7 +17,8 @@ pub struct PartitionLabel {
 }
 
 impl PartitionLabel {
-    /// Creates a label without a topic name. The internal Raft groups get the names of Kafka's internal topics.
+    /// Creates a label without a topic name. The internal Raft groups get the names of Kafka's internal
+    /// topics.
     pub fn new(raft_group: RaftGroupId, topic_id: TopicId, partition: PartitionNumber) -> PartitionLabel {
         let topic_name = match raft_group {
             RaftGroupId::METADATA => OnceCell::from(Box::from("__cluster_metadata")),
@@ -57,7 +58,8 @@ impl fmt::Display for PartitionLabel {
     }
 }
 
-/// Logs an event at a `tracing` level with the fields `topic`, `partition` and `group` of a [`PartitionLabel`].
+/// Logs an event at a `tracing` level with the fields `topic`, `partition` and `group` of a
+/// [`PartitionLabel`].
 macro_rules! partition_event {
     ($level:ident, $label:expr, $($rest:tt)+) => {{
         let label: &$crate::PartitionLabel = &$label;

@@ -156,8 +156,8 @@ pub fn offline<B: IoBackend>(backend: &B, spec: ShardLogSpec) -> Recovered<B> {
     Recovered { log, raft_groups, unread, orphans, report }
 }
 
-/// Recovers a shard of a backup, and continues in a new [staged](journal::staged) journal. The caller must checkpoint
-/// every Raft group that it wants to keep.
+/// Recovers a shard of a backup, and continues in a new [staged](journal::staged) journal. The caller must
+/// checkpoint every Raft group that it wants to keep.
 ///
 /// # Errors
 /// As [`recover`].

@@ -1,8 +1,8 @@
-//! The scheduler of a device's background I/O: reads of old records, segment flushes and compaction. A durable write waits
-//! for the bytes that are in flight before it, so the scheduler limits those.
+//! The scheduler of a device's background I/O: reads of old records, segment flushes and compaction. A
+//! durable write waits for the bytes that are in flight before it, so the scheduler limits those.
 //!
-//! While producers write, the limit is a few times the size of their writes. So a small write meets little background I/O,
-//! and consumers still catch up with large ones.
+//! While producers write, the limit is a few times the size of their writes. So a small write meets little
+//! background I/O, and consumers still catch up with large ones.
 
 mod backoff;
 
@@ -24,7 +24,8 @@ const BYTES_PER_WRITTEN_BYTE: u64 = 4;
 const ACKS_WAIT: Duration = Duration::from_millis(200);
 /// The lowest limit of any shard applies for up to this long after its append.
 const LOWEST_LIMIT_HOLDS: Duration = Duration::from_millis(50);
-/// A transfer polls for its turn, since those before it may end on other cores. It polls less often while none ends.
+/// A transfer polls for its turn, since those before it may end on other cores. It polls less often while
+/// none ends.
 const POLL_INTERVAL_MIN: Duration = Duration::from_micros(100);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(5);
 
@@ -65,8 +66,8 @@ impl Default for IoScheduler {
 }
 
 impl IoScheduler {
-    /// Takes the size of the records in a durable write, and its latency. Shards rarely write to the shared counters, and
-    /// an update that a race between them loses is harmless.
+    /// Takes the size of the records in a durable write, and its latency. Shards rarely write to the shared
+    /// counters, and an update that a race between them loses is harmless.
     pub(crate) fn on_append(&self, bytes: u64, took: Duration, now: Mono) {
         let for_rate = self.rate_min.get().saturating_mul(took.as_micros() as u64) / 1_000_000;
         let allowed =
@@ -130,7 +131,8 @@ impl IoScheduler {
         turn
     }
 
-    /// Counts a write. Reads wait for it, but it does not wait for them: that would fill the journal, and stop the acks.
+    /// Counts a write. Reads wait for it, but it does not wait for them: that would fill the journal, and
+    /// stop the acks.
     pub(crate) fn turn_now(&self, bytes: usize) -> Turn<'_> {
         let device = self.device.borrow().clone();
         let end = device.queued.fetch_add(bytes as u64, Relaxed) + bytes as u64;

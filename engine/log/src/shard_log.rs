@@ -132,7 +132,8 @@ pub trait LogEvents {
     fn unapplied_entries(&self, _: RaftGroupId) -> Option<Vec<Entry>> {
         None
     }
-    /// Whether three or more voters, and all of them, are known to have this replica's whole log on their disks.
+    /// Whether three or more voters, and all of them, are known to have this replica's whole log on their
+    /// disks.
     fn is_on_all_replicas(&self, _: RaftGroupId) -> bool {
         false
     }
@@ -469,7 +470,8 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Lets the cache grow to its full size, because a consumer or a replica needed records that it had evicted.
+    /// Lets the cache grow to its full size, because a consumer or a replica needed records that it had
+    /// evicted.
     pub fn note_cache_miss(&self) {
         self.cache_size.on_miss();
         self.journal.written.borrow_mut().on_cache_miss();

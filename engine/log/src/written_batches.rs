@@ -1,5 +1,5 @@
-//! The batches in the buffers of completed durable writes, until they are committed. The cache then shares those buffers,
-//! so that a batch is not copied for it, and it never keeps a receive buffer. No I/O.
+//! The batches in the buffers of completed durable writes, until they are committed. The cache then shares
+//! those buffers, so that a batch is not copied for it, and it never keeps a receive buffer. No I/O.
 
 use crate::segment::BatchRef;
 use bytes::Bytes;
@@ -24,7 +24,8 @@ pub(crate) struct WrittenBatches {
     /// The newer generation first. Each batch has its share of the rest of its buffer.
     generations: [BTreeMap<EntryKey, (Bytes, u32)>; 2],
     newer_bytes: usize,
-    /// The followers without consumers. Their batches leave the cache first, so the others pay for a shared buffer.
+    /// The followers without consumers. Their batches leave the cache first, so the others pay for a shared
+    /// buffer.
     unread: BTreeSet<RaftGroupId>,
     bytes_after_miss: usize,
 }

@@ -1,5 +1,6 @@
-//! A benchmark of compressed batch validation: its cost for each codec and batch size, beside the checks that every batch
-//! gets. Rounds are interleaved, and the table shows their median with the first and third quartile.
+//! A benchmark of compressed batch validation: its cost for each codec and batch size, beside the checks that
+//! every batch gets. Rounds are interleaved, and the table shows their median with the first and third
+//! quartile.
 //!
 //! `cargo run --release -p flumen-model --features compression --example validation_cost`
 #![allow(clippy::disallowed_methods, clippy::print_stdout, reason = "a benchmark reads the clock and prints")]

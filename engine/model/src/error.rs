@@ -184,7 +184,8 @@ codes! {
     InvalidTransactionTimeout = 112, Invalid, kafka 50;
     /// The markers of the producer's previous transaction are still being written: retry.
     ConcurrentTransactions = 113, Retry, kafka 51;
-    /// A conditional append was refused, because the partition ends at another offset: see [`Error::end_offset`].
+    /// A conditional append was refused, because the partition ends at another offset: see
+    /// [`Error::end_offset`].
     OffsetMismatch = 120, Invalid, kafka 42;
 }
 

@@ -45,7 +45,8 @@ pub fn records(data: &[u8]) {
     }
 }
 
-/// Checks that a consumer can read every compressed batch that passes validation, and finds the same scheduled jobs.
+/// Checks that a consumer can read every compressed batch that passes validation, and finds the same
+/// scheduled jobs.
 #[cfg(feature = "compression")]
 fn validation_agrees_with_decompression(batch: &BatchView<'_>, bytes_max: usize) {
     use crate::batch::{CompressedValidator, Compression};

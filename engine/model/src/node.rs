@@ -1,5 +1,5 @@
-//! The parts that belong to the node and change with each release: limits, topic settings and features. The client
-//! crate does not re-export this module, and its compatibility promise does not cover it.
+//! The parts that belong to the node and change with each release: limits, topic settings and features. The
+//! client crate does not re-export this module, and its compatibility promise does not cover it.
 
 pub mod address_limits;
 pub mod checksum;

@@ -1,5 +1,5 @@
-//! The values that security is configured with: ACLs, SCRAM credentials, quotas and the security mode. Numbers
-//! are Kafka's, and are used in all formats.
+//! The values that security is configured with: ACLs, SCRAM credentials, quotas and the security mode.
+//! Numbers are Kafka's, and are used in all formats.
 
 mod acl;
 mod credential;

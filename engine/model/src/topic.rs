@@ -1,6 +1,7 @@
 //! Topic names and the values of topic settings.
 //!
-//! The deprecated items are the node's table of settings. They remain so that programs written for 0.1.0 compile.
+//! The deprecated items are the node's table of settings. They remain so that programs written for 0.1.0
+//! compile.
 
 mod deprecated;
 

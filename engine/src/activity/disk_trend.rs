@@ -23,8 +23,8 @@ impl DiskTrend {
         }
     }
 
-    /// The seconds until only `floor` bytes are free. It compares the lowest points of the window's halves, so that the
-    /// ups and downs of retention are no trend.
+    /// The seconds until only `floor` bytes are free. It compares the lowest points of the window's halves,
+    /// so that the ups and downs of retention are no trend.
     pub(crate) fn seconds_until(&self, floor: u64) -> Option<u64> {
         let half = self.samples.len().div_ceil(2);
         let [early, late] = [self.samples.range(..half), self.samples.range(half..)]

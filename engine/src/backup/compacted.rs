@@ -66,8 +66,8 @@ impl<'a, B: IoBackend> CompactedCopy<'a, B> {
         Ok(())
     }
 
-    /// Copies the new records, or all of them. Returns false, and changes nothing, if that could bring a deleted
-    /// key back.
+    /// Copies the new records, or all of them. Returns false, and changes nothing, if that could bring a
+    /// deleted key back.
     async fn copy(&mut self, is_whole: bool) -> Result<bool> {
         let shard = self.shard;
         let log = self.log;
@@ -105,7 +105,8 @@ impl<'a, B: IoBackend> CompactedCopy<'a, B> {
             next = chunk.records.end;
         }
         shard.log.commit_replacement(replacement, next, Origin::Backup(staged), &*shard.machines).await?;
-        // There is no await between the swap and the adoption of the snapshot, so a checkpoint has both or neither.
+        // There is no await between the swap and the adoption of the snapshot, so a checkpoint has both or
+        // neither.
         shard.finish(log, &self.snapshot).await.map(|()| true)
     }
 
@@ -158,7 +159,8 @@ impl<'a, B: IoBackend> CompactedCopy<'a, B> {
 
     fn count_retry(&mut self) -> Result<()> {
         self.retries += 1;
-        let message = "the source compacts the partition faster than it is copied; run the backup again with a higher --rate";
+        let message = "the source compacts the partition faster than it is copied; run the backup again with \
+            a higher --rate";
         if self.retries <= RETRIES_MAX { Ok(()) } else { Err(Error::new(Code::NotReady, message)) }
     }
 }

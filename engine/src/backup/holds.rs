@@ -1,6 +1,6 @@
-//! The holds with which running backups keep a shard from deleting and compacting the records that they still need.
-//! The log start offset moves as usual; only the files stay. A hold ends when it is not renewed, and is ignored while
-//! the disk is nearly full. A backup notices a missing record, so it is correct without a hold.
+//! The holds with which running backups keep a shard from deleting and compacting the records that they still
+//! need. The log start offset moves as usual; only the files stay. A hold ends when it is not renewed, and is
+//! ignored while the disk is nearly full. A backup notices a missing record, so it is correct without a hold.
 
 use crate::shard::ShardHandle;
 use flumen_io::{IoBackend, Mono};
@@ -51,7 +51,8 @@ impl HoldTable {
         offsets.min().copied().filter(|_| !self.is_disk_low)
     }
 
-    /// The offset below which a replica may delete its files now. [`HoldTable::expire`] returns it for the rest.
+    /// The offset below which a replica may delete its files now. [`HoldTable::expire`] returns it for the
+    /// rest.
     fn deletable_below(&mut self, raft_group: RaftGroupId, log_start: Offset) -> Offset {
         let kept = self.needed_from(raft_group).filter(|from| *from < log_start);
         self.kept.extend(kept.map(|from| (raft_group, from)));
@@ -135,7 +136,8 @@ impl<B: IoBackend> BackupHolds<B> {
             .plus(Duration::from_millis(self.shard.limits.compaction_check_ms) * LEASE_CHECKS)
     }
 
-    /// Whether a backup needs a partition. If it is compacted, its leader then defers compaction orders and retention.
+    /// Whether a backup needs a partition. If it is compacted, its leader then defers compaction orders and
+    /// retention.
     pub fn is_backup_reading(&self, raft_group: RaftGroupId) -> bool {
         let holds = self.table.borrow();
         holds.needed_from(raft_group).is_some()

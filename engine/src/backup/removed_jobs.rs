@@ -1,5 +1,6 @@
-//! The check that a queue's backup has every job that is unfinished in its snapshot. A replica that has lost the backup's
-//! hold, as in a restart, removes the jobs that workers have finished since, and the backup may lack their results.
+//! The check that a queue's backup has every job that is unfinished in its snapshot. A replica that has lost
+//! the backup's hold, as in a restart, removes the jobs that workers have finished since, and the backup may
+//! lack their results.
 
 use crate::shares::OffsetRanges;
 use crate::stored_offsets::stored_offsets;
@@ -10,7 +11,8 @@ use flumen_model::batch::Batches;
 use flumen_model::{Offset, Result};
 use std::ops::Range;
 
-/// The offsets that a queue's owner, or a mirror's source, has finished. `None` if the partition has neither ledger.
+/// The offsets that a queue's owner, or a mirror's source, has finished. `None` if the partition has neither
+/// ledger.
 pub(super) fn finished_in(snapshot: &RaftGroupState) -> Result<Option<OffsetRanges>> {
     let shares = partition_snapshot::split(&snapshot.machine)?.shares;
     let owners = shares.iter().map(|(_, ledger)| ledger).filter(|ledger| ledger.deletes_acknowledged());

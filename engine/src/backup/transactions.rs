@@ -20,8 +20,8 @@ pub(super) fn check_may_advance(cut: &RaftGroupState, newer: &RaftGroupState) ->
     Err(Error::new(Code::OffsetOutOfRange, message))
 }
 
-/// The open transactions of a partial copy, derived from its batches. If an operator starts a node on an incomplete
-/// backup, they are aborted there, and do not pass as committed.
+/// The open transactions of a partial copy, derived from its batches. If an operator starts a node on an
+/// incomplete backup, they are aborted there, and do not pass as committed.
 pub(super) struct PartialTransactions<'a> {
     machines: &'a StoredSnapshots,
     raft_group: RaftGroupId,

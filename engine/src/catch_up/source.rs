@@ -26,8 +26,8 @@ impl<B: IoBackend> RecordSource<B> {
     /// contains `from`, none of which extends beyond `to`. Returns at least one batch, and up to a chunk.
     ///
     /// # Errors
-    /// [`Code::NotReady`] if this replica is missing them too, and [`Code::Unsupported`] if the partition has a
-    /// compaction order; otherwise as [`crate::Shard::read`].
+    /// [`Code::NotReady`] if this replica is missing them too, and [`Code::Unsupported`] if the partition has
+    /// a compaction order; otherwise as [`crate::Shard::read`].
     pub async fn records(&self, raft_group: RaftGroupId, range: (Offset, Offset)) -> Result<Records> {
         let records = self.records_within(self.shard.log.budget(), raft_group, range).await;
         // Checked after the read, during which the first order may have been carried out.
@@ -68,8 +68,8 @@ impl<B: IoBackend> RecordSource<B> {
     /// records.
     ///
     /// # Errors
-    /// [`Code::NotReady`] if this replica is missing them too, and [`Code::OffsetOutOfRange`] below the log start
-    /// offset; otherwise as [`crate::Shard::read`].
+    /// [`Code::NotReady`] if this replica is missing them too, and [`Code::OffsetOutOfRange`] below the log
+    /// start offset; otherwise as [`crate::Shard::read`].
     pub async fn compacted_records(
         &self,
         raft_group: RaftGroupId,
@@ -88,8 +88,8 @@ impl<B: IoBackend> RecordSource<B> {
                 break records;
             }
         };
-        // A pass maps keys only from the log start offset, so the cleaned offsets say nothing about earlier records.
-        // A pass that removes finished jobs maps no keys.
+        // A pass maps keys only from the log start offset, so the cleaned offsets say nothing about earlier
+        // records. A pass that removes finished jobs maps no keys.
         let removes_only_jobs = partition.compaction_order().is_some() && !partition.has_compacted_keys();
         if from < to && from < partition.log_start() && !removes_only_jobs {
             let message = format!("offset {from} has been deleted; continue at the log start offset");
@@ -105,7 +105,8 @@ impl<B: IoBackend> RecordSource<B> {
     }
 
     /// As [`Self::compacted_records`]. It also defers compaction orders for a while, or until a request for
-    /// [`RESUME_COMPACTION`]. Each order moves the backup's end, so a slow backup would otherwise never finish.
+    /// [`RESUME_COMPACTION`]. Each order moves the backup's end, so a slow backup would otherwise never
+    /// finish.
     ///
     /// # Errors
     /// As [`Self::compacted_records`].

@@ -1,6 +1,6 @@
 //! Log compaction on a shard: the replicas that it applies to, and the requests of operators and other
-//! components. `check` proposes orders and queues work, `scheduler` orders the rounds, and `round` runs one. A
-//! shard without compacted partitions has no task for any of this.
+//! components. `check` proposes orders and queues work, `scheduler` orders the rounds, and `round` runs one.
+//! A shard without compacted partitions has no task for any of this.
 
 mod check;
 mod pacer;
@@ -230,19 +230,19 @@ impl<B: IoBackend> Cleaner<B> {
         }
     }
 
-    /// Lets this shard compact its partitions, within limits that it shares with the node's other shards. Call
-    /// it before the first metadata is applied. Offline tools do not call it.
+    /// Lets this shard compact its partitions, within limits that it shares with the node's other shards.
+    /// Call it before the first metadata is applied. Offline tools do not call it.
     pub fn enable(&self, slots: CleanerSlots) {
         self.slots.get_or_init(|| slots);
     }
 
     /// Requests a pass over a partition that this shard leads, regardless of its dirty ratio. Returns the
-    /// offset that the pass will reach: the end of the log, or less under `min.compaction.lag.ms`. A change of
-    /// the leader forgets a request whose order is not committed yet.
+    /// offset that the pass will reach: the end of the log, or less under `min.compaction.lag.ms`. A change
+    /// of the leader forgets a request whose order is not committed yet.
     ///
     /// # Errors
-    /// [`Code::InvalidRequest`] if the topic is not compacted, [`Code::Corrupt`] if the partition is read-only,
-    /// or the errors of [`Partition::readable_end`].
+    /// [`Code::InvalidRequest`] if the topic is not compacted, [`Code::Corrupt`] if the partition is
+    /// read-only, or the errors of [`Partition::readable_end`].
     pub fn compact_now(self: &Rc<Self>, raft_group: RaftGroupId) -> Result<Offset> {
         let partition = self.shard.partition(raft_group)?;
         partition.readable_end()?;

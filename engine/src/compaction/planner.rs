@@ -1,9 +1,9 @@
 //! The leader's decision on the next compaction order.
 //!
-//! Producers' timestamps and wall clocks can be wrong in both directions, so every age is also measured on the
-//! monotonic clock, from the time at which this replica first saw the offset. Something has reached an age if
-//! the monotonic clock says so, or if its timestamp says so and the retention grace period has passed. A future
-//! timestamp therefore delays nothing, and a restart delays by no more than the grace period.
+//! Producers' timestamps and wall clocks can be wrong in both directions, so every age is also measured on
+//! the monotonic clock, from the time at which this replica first saw the offset. Something has reached an
+//! age if the monotonic clock says so, or if its timestamp says so and the retention grace period has passed.
+//! A future timestamp therefore delays nothing, and a restart delays by no more than the grace period.
 
 use super::layout::Layout;
 use super::{CompactionOrder, CompactionOrders};
@@ -46,8 +46,8 @@ impl PlanInput<'_> {
         self.orders.latest().up_to.max(self.layout.start)
     }
 
-    /// The offset below which everything has reached an age. `by_timestamp` gets the offset that the monotonic
-    /// clock gives, and the cutoff time.
+    /// The offset below which everything has reached an age. `by_timestamp` gets the offset that the
+    /// monotonic clock gives, and the cutoff time.
     fn aged_to(
         &self,
         times: &AppendTimes,
@@ -87,8 +87,8 @@ pub(crate) enum Plan {
     Order(CompactionOrder),
 }
 
-/// When a replica first saw offsets, at the resolution that each setting needs. Followers keep it too, so that
-/// a failover restarts no period.
+/// When a replica first saw offsets, at the resolution that each setting needs. Followers keep it too, so
+/// that a failover restarts no period.
 #[derive(Default)]
 pub(crate) struct Planner {
     lag_min: AppendTimes,

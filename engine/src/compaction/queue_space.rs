@@ -1,5 +1,6 @@
-//! A replica's estimate of the space that a queue's finished jobs take, and its decision which segments to rewrite. It
-//! assumes that the jobs of one segment have equal sizes, so it needs no I/O. A rewrite makes it exact.
+//! A replica's estimate of the space that a queue's finished jobs take, and its decision which segments to
+//! rewrite. It assumes that the jobs of one segment have equal sizes, so it needs no I/O. A rewrite makes it
+//! exact.
 
 use super::layout::Layout;
 use crate::shares::OffsetRanges;
@@ -54,8 +55,8 @@ impl Pressure {
 
 #[derive(Default)]
 pub(crate) struct QueueSpace {
-    /// By base offset and generation, the offsets that a rewrite has left in a segment. After a restart, such a segment
-    /// looks almost finished, and is rewritten once more.
+    /// By base offset and generation, the offsets that a rewrite has left in a segment. After a restart, such
+    /// a segment looks almost finished, and is rewritten once more.
     rewritten: BTreeMap<(Offset, u64), u64>,
     /// Until then, only rewrites that free much are due.
     pub(crate) thorough_at: Mono,

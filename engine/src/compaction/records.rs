@@ -1,8 +1,10 @@
-//! The logic of the log cleaner, without I/O: the map of each key's newest record, and the filter of one batch.
+//! The logic of the log cleaner, without I/O: the map of each key's newest record, and the filter of one
+//! batch.
 //!
-//! A round adds the dirty batches to a [`KeyMap`] until it is full, then runs every batch below [`KeyMap::end`] through a
-//! [`BatchFilter`]. A record is removed if the map has a later record of its key, or if it lies below the tombstone horizon
-//! and is a tombstone or has no key. The final result does not depend on where the rounds end.
+//! A round adds the dirty batches to a [`KeyMap`] until it is full, then runs every batch below
+//! [`KeyMap::end`] through a [`BatchFilter`]. A record is removed if the map has a later record of its key,
+//! or if it lies below the tombstone horizon and is a tombstone or has no key. The final result does not
+//! depend on where the rounds end.
 //!
 //! Each long operation is a [`Job`], which a [`WorkBudget`] runs in time slices.
 

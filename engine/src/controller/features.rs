@@ -94,7 +94,8 @@ impl<B: IoBackend> Controller<B> {
         self.wait_until_applied().await
     }
 
-    /// Enables a feature if all nodes support it, and returns whether they do. Queues work without theirs, as in release 0.1.2.
+    /// Enables a feature if all nodes support it, and returns whether they do. Queues work without theirs, as
+    /// in release 0.1.2.
     ///
     /// # Errors
     /// An I/O error, or as [`Controller::commit`].

@@ -85,7 +85,8 @@ impl Detector {
     pub(super) fn end_window(&mut self, writes: WriteTimes) {
         let led = std::mem::take(&mut self.led);
         let followed = std::mem::take(&mut self.followed);
-        // A follower's samples are coarser, and do not show whether the others pause too. They must not hide a leader's.
+        // A follower's samples are coarser, and do not show whether the others pause too. They must not hide
+        // a leader's.
         let Window { samples, lagging, sum, lag_max } = match led.samples {
             0 if self.is_following || 2 * followed.lagging > followed.samples => {
                 Window { lag_max: Sample::default(), ..followed }

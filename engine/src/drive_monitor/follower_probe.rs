@@ -1,4 +1,5 @@
-//! The timing of one entry on a follower: until its own write is durable, and until the others have committed the entry.
+//! The timing of one entry on a follower: until its own write is durable, and until the others have committed
+//! the entry.
 
 use super::PROBE_TIMEOUT;
 use super::detector::Sample;

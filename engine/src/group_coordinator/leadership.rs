@@ -164,7 +164,10 @@ impl<B: IoBackend> GroupCoordinator<B> {
                 self.shard().backend.yield_now().await;
             }
             for command in self.expired(name, now, unused_ms) {
-                tracing::info!(group = %name, "deleting committed offsets that have been unused for limits.offsets_retention_ms");
+                tracing::info!(
+                    group = %name,
+                    "deleting committed offsets that have been unused for limits.offsets_retention_ms"
+                );
                 // The next scan repeats a proposal that fails now.
                 drop(self.propose(&command));
             }

@@ -14,8 +14,8 @@ use flumen_model::{Code, Offset, Result, TopicId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// The number of pending offset commits per group. The committed state does not show yet that these groups are
-/// in use.
+/// The number of pending offset commits per group. The committed state does not show yet that these groups
+/// are in use.
 #[derive(Default)]
 pub(super) struct PendingCommits(RefCell<BTreeMap<SubscriptionName, usize>>);
 
@@ -63,8 +63,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
         self.commit(&Command::Commit(commit)).await.map(|_| ())
     }
 
-    /// Checks a commit against the group's membership. The caller must propose it before anything else can change
-    /// the group, so that the log has the order of these checks.
+    /// Checks a commit against the group's membership. The caller must propose it before anything else can
+    /// change the group, so that the log has the order of these checks.
     pub(super) fn prepare_commit(
         &self,
         request: CommitOffsets,
@@ -72,7 +72,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
     ) -> Result<(Commit, PendingCommit<'_>)> {
         let now = self.now();
         let is_known = self.offsets.with(|offsets| offsets.subscription(&request.group).is_some());
-        // A transactional producer is no reset tool, although older ones do not name their consumer (KIP-447).
+        // A transactional producer is no reset tool, although older ones do not name their consumer
+        // (KIP-447).
         if !is_transactional {
             self.check_queue_commit(&request)?;
         }

@@ -17,8 +17,8 @@ impl<B: IoBackend> GroupCoordinator<B> {
         }
     }
 
-    /// Commits a change of a transactional id, and returns the id's producer. `offsets` are checked against their
-    /// group's membership, and passed to `change`.
+    /// Commits a change of a transactional id, and returns the id's producer. `offsets` are checked against
+    /// their group's membership, and passed to `change`.
     ///
     /// # Errors
     /// As [`GroupCoordinator::commit`], or those of an offset commit.

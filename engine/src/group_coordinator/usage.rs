@@ -32,7 +32,10 @@ impl Rejections {
     pub(super) fn note(&self, now: Mono, error: &Error) {
         if error.code == Code::LimitReached && !self.is_within(WARNING_INTERVAL, now) {
             self.0.set(Some(now));
-            tracing::warn!(%error, "rejected a request of a consumer group at a limit of the committed offsets");
+            tracing::warn!(
+                %error,
+                "rejected a request of a consumer group at a limit of the committed offsets"
+            );
         }
     }
 

@@ -5,11 +5,12 @@ use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
 use flumen_replication::{Driver, LeaderChangeCause, ReplicaId};
 
-/// A Raft group accepts no appends while its next leader catches up, so that may lag by only this many entries.
+/// A Raft group accepts no appends while its next leader catches up, so that may lag by only this many
+/// entries.
 const LAG_ENTRIES_MAX: u64 = 4096;
 
-/// The reasons why a replica should not lead, the strongest first. Leadership moves only to a lower penalty, so it cannot
-/// circle.
+/// The reasons why a replica should not lead, the strongest first. Leadership moves only to a lower penalty,
+/// so it cannot circle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Penalty {
     is_in_maintenance: bool,

@@ -10,8 +10,8 @@ impl<B: IoBackend> Partition<B> {
         self.orders.borrow().as_deref().map(CompactionOrders::latest)
     }
 
-    /// Whether a pass may have removed records by their keys. A queue's compaction order allows only the removal of
-    /// finished jobs.
+    /// Whether a pass may have removed records by their keys. A queue's compaction order allows only the
+    /// removal of finished jobs.
     pub(crate) fn has_compacted_keys(&self) -> bool {
         self.compaction_order().is_some_and(|order| order.up_to.0 > 0)
     }

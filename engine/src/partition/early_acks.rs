@@ -1,8 +1,8 @@
-//! Early acks: an append is acknowledged once a majority of followers has it on disk, although the leader's own write is
-//! still in flight.
+//! Early acks: an append is acknowledged once a majority of followers has it on disk, although the leader's
+//! own write is still in flight.
 //!
-//! Raft has committed such an entry, so every later leader has it. This replica applies it only after its own write, so
-//! reads wait for that. Until then the batch counts as in flight, which bounds the memory.
+//! Raft has committed such an entry, so every later leader has it. This replica applies it only after its own
+//! write, so reads wait for that. Until then the batch counts as in flight, which bounds the memory.
 
 use super::Partition;
 use super::waiters::Requirement;
@@ -87,7 +87,8 @@ impl<B: IoBackend> EarlyAcks<B> {
 }
 
 impl<B: IoBackend> Partition<B> {
-    /// Whether a producer may have an ack for a record above the high watermark, because of this leader's disk.
+    /// Whether a producer may have an ack for a record above the high watermark, because of this leader's
+    /// disk.
     pub fn is_acked_ahead(&self) -> bool {
         self.is_serving()
             && self.driver.borrow().as_ref().is_some_and(|one| one.commit() > one.applied_index())

@@ -6,8 +6,8 @@ use flumen_io::IoBackend;
 use flumen_model::{Code, Error};
 
 impl<B: IoBackend> Partition<B> {
-    /// Its name in logs and errors. A recovered partition has its topic's id in place of the topic's name until
-    /// the first metadata view arrives.
+    /// Its name in logs and errors. A recovered partition has its topic's id in place of the topic's name
+    /// until the first metadata view arrives.
     pub fn name(&self) -> PartitionName {
         self.name
             .get()

@@ -1,5 +1,6 @@
-//! The expiry of a shard's producer states. As in Kafka, each replica decides by itself, and a forgotten producer
-//! continues at any sequence. Time is counted in passes, so neither a clock step nor a paused process ages anything.
+//! The expiry of a shard's producer states. As in Kafka, each replica decides by itself, and a forgotten
+//! producer continues at any sequence. Time is counted in passes, so neither a clock step nor a paused
+//! process ages anything.
 
 use super::Partition;
 use crate::Shard;
@@ -11,7 +12,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const PASS_SECONDS: u32 = 5;
-/// The shard's limit spares a producer for this long, since it may still retry: librdkafka's delivery timeout.
+/// The shard's limit spares a producer for this long, since it may still retry: librdkafka's delivery
+/// timeout.
 const RETRY_WINDOW: Duration = Duration::from_secs(300);
 /// The same for a producer whose transaction has ended, which retries none of its batches.
 const ENDED_WINDOW: Duration = Duration::from_secs(10);
@@ -57,7 +59,8 @@ impl<B: IoBackend> StateExpiry<B> {
                 shard = self.shard.id().0,
                 producers,
                 limit,
-                "too many producers are active to stay within limits.producers_per_shard_max; reuse producers, or raise the limit"
+                "too many producers are active to stay within limits.producers_per_shard_max; reuse \
+                 producers, or raise the limit"
             );
         }
     }

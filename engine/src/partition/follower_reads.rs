@@ -1,5 +1,5 @@
-//! Reads from a follower (KIP-392). It serves what it has applied, and leaves all other cases to the leader. It never
-//! reports an offset as out of range, since its own offsets may be stale.
+//! Reads from a follower (KIP-392). It serves what it has applied, and leaves all other cases to the leader.
+//! It never reports an offset as out of range, since its own offsets may be stale.
 
 use super::Partition;
 use flumen_io::{IoBackend, Mono};

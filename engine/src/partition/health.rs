@@ -26,7 +26,8 @@ impl<B: IoBackend> Partition<B> {
         let count = |driver: &Driver| {
             (self.nodes_among(driver.members().in_sync()), self.nodes_among(driver.members().caught_up()))
         };
-        // A follower that is backfilling is outside the ISR, but stores new batches for `min.insync.replicas`.
+        // A follower that is backfilling is outside the ISR, but stores new batches for
+        // `min.insync.replicas`.
         let (storing, isr) = driver.as_ref().map(count).unwrap_or_default();
         let conditions = [
             (self.corruption().is_some(), PartitionStatus::Corrupt),
@@ -56,7 +57,8 @@ impl<B: IoBackend> Partition<B> {
     }
 }
 
-/// The nodes without any one of which a partition that is led here would take no more writes. `node` is this one.
+/// The nodes without any one of which a partition that is led here would take no more writes. `node` is this
+/// one.
 pub fn essential_nodes<B: IoBackend>(partition: &Partition<B>, node: NodeId) -> Vec<NodeId> {
     let driver = partition.driver.borrow();
     let Some(driver) = driver.as_ref() else { return Vec::new() };

@@ -1,5 +1,5 @@
-//! The invariants of a replica's applied state. Only builds with debug assertions check them, so that no directory
-//! of an earlier release can stop a released node.
+//! The invariants of a replica's applied state. Only builds with debug assertions check them, so that no
+//! directory of an earlier release can stop a released node.
 
 use super::Partition;
 use flumen_io::IoBackend;

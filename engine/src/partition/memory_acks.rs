@@ -15,8 +15,8 @@ impl<B: IoBackend> Partition<B> {
         }
     }
 
-    /// `replicated-memory`: acknowledges the appends that all voters have received. The role must be up to date, so
-    /// that all waiters belong to the driver's term.
+    /// `replicated-memory`: acknowledges the appends that all voters have received. The role must be up to
+    /// date, so that all waiters belong to the driver's term.
     pub(super) fn ack_replicated_memory(&self) {
         if !self.settings.borrow().is_replicated_memory() || !self.waiters.has_waiters() {
             return;
@@ -33,8 +33,8 @@ impl<B: IoBackend> Partition<B> {
         }
     }
 
-    /// Whether a producer may know of this offset before it is committed. A reader there waits, where an out-of-range
-    /// error would reset it.
+    /// Whether a producer may know of this offset before it is committed. A reader there waits, where an
+    /// out-of-range error would reset it.
     pub(super) fn may_be_acked_from_memory(&self, offset: Offset) -> bool {
         let settings = self.settings.borrow();
         offset <= self.log_end()

@@ -1,5 +1,6 @@
-//! A leader's appends for a mirror. Batches keep their offsets, and their transactions are opened and ended here as
-//! they were at the source. Every prefix of the proposals is a valid state, from which the next leader continues.
+//! A leader's appends for a mirror. Batches keep their offsets, and their transactions are opened and ended
+//! here as they were at the source. Every prefix of the proposals is a valid state, from which the next
+//! leader continues.
 
 use super::offset_gap::after_gap;
 use super::{Partition, move_log_start_command};
@@ -38,7 +39,8 @@ impl MirrorState {
     }
 }
 
-/// The log of a partition that this replica leads. Its methods fail as a produce does, and may have proposed a part.
+/// The log of a partition that this replica leads. Its methods fail as a produce does, and may have proposed
+/// a part.
 pub struct MirrorLog<'a, B: IoBackend> {
     partition: &'a Partition<B>,
     term: Term,
@@ -117,7 +119,8 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
         if has_any { self.command(MirrorCommand::ReleaseCommitted) } else { Ok(()) }
     }
 
-    /// Appends a marker or a batch with records, whose CRC is verified. `is_aborted` is the source's decision on records.
+    /// Appends a marker or a batch with records, whose CRC is verified. `is_aborted` is the source's decision
+    /// on records.
     pub(crate) fn copy(
         &self,
         bytes: BytesMut,
@@ -166,7 +169,8 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
         }
         if self.open_transactions() >= OPEN_TRANSACTIONS_PER_PARTITION_MAX {
             let message = format!(
-                "more than {OPEN_TRANSACTIONS_PER_PARTITION_MAX} aborted transactions overlap at offset {first_offset}"
+                "more than {OPEN_TRANSACTIONS_PER_PARTITION_MAX} aborted transactions overlap at offset \
+                 {first_offset}"
             );
             return Err(Error::new(Code::InvalidBatch, message));
         }
@@ -176,7 +180,8 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
         Ok(())
     }
 
-    /// Moves the log end offset up to `end` with a placeholder, which every client skips. Without a time it would stop retention.
+    /// Moves the log end offset up to `end` with a placeholder, which every client skips. Without a time it
+    /// would stop retention.
     pub fn skip_to(&self, end: Offset, time: UnixMillis) -> Result<()> {
         if end <= self.partition.log_end() {
             return Ok(());

@@ -26,7 +26,8 @@ pub(crate) fn first_offset_in(term: Term) -> Offset {
     Offset(u64::from(term.0 / Term::LOSS_STEP) * OFFSET_STEP)
 }
 
-/// The leader epoch base with which an empty partition continues a lost log. `None` if the epochs are exhausted.
+/// The leader epoch base with which an empty partition continues a lost log. `None` if the epochs are
+/// exhausted.
 pub(crate) fn epoch_base_after(term: u32, end: Offset) -> Option<u32> {
     // The lost log may have continued after a promotion's gap that was not uploaded, and that raises no term.
     let after_promotion = end.0.checked_add(OFFSET_STEP / 2)?.div_ceil(OFFSET_STEP) + 1;

@@ -6,8 +6,8 @@ use flumen_log::segment::{DeletedPrefix, ReadBudget};
 use flumen_model::{Code, Error, Offset};
 use std::cell::Cell;
 
-/// A queue refuses producers once its finished and unfinished jobs take this many quarters of `retention.bytes`. That leaves
-/// a quarter for a rewrite, within twice the bound.
+/// A queue refuses producers once its finished and unfinished jobs take this many quarters of
+/// `retention.bytes`. That leaves a quarter for a rewrite, within twice the bound.
 const STORED_QUARTERS_MAX: u64 = 7;
 
 /// The last measurements.
@@ -17,7 +17,8 @@ pub(super) struct Measurements {
     deleted: Cell<DeletedPrefix>,
     /// With the bytes that had been appended until then.
     unfinished: Cell<(UnfinishedBytes, u64)>,
-    /// The end and the size of the last batch, if its last job is finished. The cleaner cannot remove that job.
+    /// The end and the size of the last batch, if its last job is finished. The cleaner cannot remove that
+    /// job.
     finished_tail: Cell<(Offset, u64)>,
 }
 
@@ -50,7 +51,8 @@ impl<'a, B: IoBackend> QueueSize<'a, B> {
         QueueSize { partition, measured: &partition.shares.size }
     }
 
-    /// Whether this is a queue whose unfinished jobs have reached `retention.bytes`, or whose cleaner is far behind.
+    /// Whether this is a queue whose unfinished jobs have reached `retention.bytes`, or whose cleaner is far
+    /// behind.
     pub(crate) fn is_full(&self) -> bool {
         let Some((segments, bytes_max)) = self.partition.log.segments().zip(self.reached_limit()) else {
             return false;
@@ -93,13 +95,16 @@ impl<'a, B: IoBackend> QueueSize<'a, B> {
         let unfinished = self.measured.unfinished.get().0;
         let is_full =
             matches!(unfinished, UnfinishedBytes::Estimate(bytes) if Some(bytes) >= self.reached_limit());
-        let mut message = "the queue is full; its consumers must commit or acknowledge records, or raise its retention.bytes".to_owned();
+        let mut message =
+            "the queue is full; its consumers must commit or acknowledge records, or raise its \
+            retention.bytes"
+                .to_owned();
         if has_finished
             && unfinished != UnfinishedBytes::All
             && (!is_full || self.unmeasured_tail().is_some())
         {
-            let message = "the queue is full until its finished jobs are removed, which a backup delays; retry, or raise \
-                           its retention.bytes";
+            let message = "the queue is full until its finished jobs are removed, which a backup delays; \
+                retry, or raise its retention.bytes";
             return self.partition.error(Code::Busy, message);
         } else if has_finished && unfinished == UnfinishedBytes::All {
             message += &format!(
@@ -132,8 +137,8 @@ impl<'a, B: IoBackend> QueueSize<'a, B> {
         self.reached_limit().is_some() && self.partition.is_serving()
     }
 
-    /// Finds the log start and the last batch in the segments. After a failed read the previous result stays, which overstates
-    /// the queue's size.
+    /// Finds the log start and the last batch in the segments. After a failed read the previous result stays,
+    /// which overstates the queue's size.
     pub(crate) async fn measure(&self, backend: &B, budget: &ReadBudget) {
         let Some(segments) = self.partition.log.segments().filter(|_| self.needs_measuring()) else { return };
         let previous = self.measured.deleted.get();

@@ -73,7 +73,8 @@ impl<B: IoBackend> Partition<B> {
             return Err(Error::new(
                 Code::OffsetOutOfRange,
                 format!(
-                    "partition {}: offset {from} is out of range ({start} to {end}); read from the start or the end",
+                    "partition {}: offset {from} is out of range ({start} to {end}); read from the start or \
+                     the end",
                     self.name()
                 ),
             ));
@@ -129,8 +130,8 @@ impl<B: IoBackend> Partition<B> {
         self.role.get() == Role::Follower && !is_sole_replica(&self.log)
     }
 
-    /// A counter that changes with each segment replacement. Batches that were read earlier may then hold removed
-    /// records.
+    /// A counter that changes with each segment replacement. Batches that were read earlier may then hold
+    /// removed records.
     pub fn segment_replacements(&self) -> u64 {
         self.log.segments().map_or(0, |segments| segments.replacements())
     }

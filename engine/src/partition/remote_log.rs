@@ -1,5 +1,5 @@
-//! A replica's view of its records in the object store, and a leader's commands about them. The log knows nothing of
-//! tiering: its start offset is that of the local records.
+//! A replica's view of its records in the object store, and a leader's commands about them. The log knows
+//! nothing of tiering: its start offset is that of the local records.
 
 use super::mirror_log::NO_PRODUCER;
 use super::offset_gap::{after_gap, first_offset_in};
@@ -38,8 +38,8 @@ impl<B: IoBackend> RemoteLog<'_, B> {
         if has_loss { object.end..object.end } else { from..object.end }
     }
 
-    /// The first offset of the acknowledged records that are not uploaded. Those before a loss do not count, because a
-    /// forced recovery can commit records that no leader has acknowledged.
+    /// The first offset of the acknowledged records that are not uploaded. Those before a loss do not count,
+    /// because a forced recovery can commit records that no leader has acknowledged.
     pub(crate) fn own_start(&self) -> Offset {
         self.end().max(if self.awaits_adoption() {
             first_offset_in(self.0.leader_epoch())
@@ -71,7 +71,8 @@ impl<B: IoBackend> RemoteLog<'_, B> {
         self.0.tiered.borrow().as_ref()?.manifest
     }
 
-    /// Whether the partition has lost data or was restored, and the store may have records that it does not know of.
+    /// Whether the partition has lost data or was restored, and the store may have records that it does not
+    /// know of.
     #[inline]
     pub(crate) fn awaits_adoption(&self) -> bool {
         let term = self.0.log.state().hard_state.term;
@@ -85,7 +86,8 @@ impl<B: IoBackend> RemoteLog<'_, B> {
     #[inline]
     pub(crate) fn check_adopted(&self, from: Offset) -> Result<()> {
         if self.awaits_adoption() && from < first_offset_in(self.0.log.state().hard_state.term) {
-            let message = "the leader is looking for records in the object store; retry, or see `flumen tiering status`";
+            let message = "the leader is looking for records in the object store; retry, or see `flumen \
+                tiering status`";
             return Err(self.0.error(Code::ReadFailed, message));
         }
         Ok(())

@@ -113,7 +113,8 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         self.settings.borrow().is_replicated_memory()
     }
 
-    /// Workers need the effect of their acknowledgements. Other partitions use early acks, which spare the cache a copy.
+    /// Workers need the effect of their acknowledgements. Other partitions use early acks, which spare the
+    /// cache a copy.
     fn applies_early(&self) -> bool {
         self.shares.has_workers()
     }

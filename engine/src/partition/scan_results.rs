@@ -1,5 +1,5 @@
-//! The results of a leader's searches for committed records, kept so that a quiet partition is not read again.
-//! They are only in memory, and no deletion relies on them.
+//! The results of a leader's searches for committed records, kept so that a quiet partition is not read
+//! again. They are only in memory, and no deletion relies on them.
 
 use flumen_model::{Offset, UnixMillis};
 use std::cell::Cell;

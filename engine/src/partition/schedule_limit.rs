@@ -1,5 +1,5 @@
-//! The leader's limit on a partition's scheduled jobs. It adds the batches that the job index has not read yet to those
-//! that it has.
+//! The leader's limit on a partition's scheduled jobs. It adds the batches that the job index has not read
+//! yet to those that it has.
 
 use crate::shares::IndexedJobs;
 use flumen_model::batch::BatchView;
@@ -30,8 +30,9 @@ impl ScheduleLimit {
             return Ok(jobs);
         }
         let message = format!(
-            "{before} jobs are scheduled, and the batch's {jobs} would exceed the limit of {SCHEDULED_JOBS_MAX} for a \
-             partition; wait until some are due, or add partitions unless the queue is ordered by key"
+            "{before} jobs are scheduled, and the batch's {jobs} would exceed the limit of \
+             {SCHEDULED_JOBS_MAX} for a partition; wait until some are due, or add partitions unless the \
+             queue is ordered by key"
         );
         Err(Error::new(Code::LimitReached, message))
     }

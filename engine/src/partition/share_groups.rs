@@ -158,7 +158,8 @@ impl<B: IoBackend> Partition<B> {
         owners.map(|(_, ledger)| ledger.start()).min().unwrap_or_default()
     }
 
-    /// Limits a new log start offset. A queue keeps an open transaction whole, or only some of its jobs would run.
+    /// Limits a new log start offset. A queue keeps an open transaction whole, or only some of its jobs would
+    /// run.
     pub(crate) fn deletable_to(&self, to: Offset) -> Offset {
         if self.is_queue() { to.min(self.last_stable_offset()) } else { to }
     }

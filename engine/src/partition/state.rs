@@ -67,7 +67,8 @@ impl PartitionState {
     }
 }
 
-/// The replicated state, borrowed from recovery or from a running replica, which keeps each part in its own cell.
+/// The replicated state, borrowed from recovery or from a running replica, which keeps each part in its own
+/// cell.
 struct StateMut<'a> {
     producers: &'a mut Producers,
     shares: &'a mut Shares,

@@ -1,7 +1,9 @@
-//! A partition's part in transactions: the last stable offset, and the leader's checks of batches and markers.
+//! A partition's part in transactions: the last stable offset, and the leader's checks of batches and
+//! markers.
 //!
-//! A transaction's first batch needs the coordinator's confirmation, or a late batch would open a transaction that
-//! no marker ends. The confirmation names the transaction's number, and is void once that number has ended here.
+//! A transaction's first batch needs the coordinator's confirmation, or a late batch would open a transaction
+//! that no marker ends. The confirmation names the transaction's number, and is void once that number has
+//! ended here.
 
 use super::Partition;
 use crate::oneshot::Receiver;
@@ -140,14 +142,15 @@ impl<B: IoBackend> Partition<B> {
         if self.settings.borrow().is_queue() { Isolation::Filtered } else { requested }
     }
 
-    /// Whether this replica leads, and needs [`Partition::confirm_transaction`] before the producer's next batch.
+    /// Whether this replica leads, and needs [`Partition::confirm_transaction`] before the producer's next
+    /// batch.
     pub fn needs_confirmation(&self, producer: ProducerEpoch) -> bool {
         self.role.get().term().is_some()
             && self.transactions.borrow().latest(producer.id).is_none_or(|open| open.producer != producer)
     }
 
-    /// Records that the coordinator has the partition in a producer's ongoing transaction. With an epoch for each
-    /// transaction (KIP-890), its sequence `starts_at_zero` even if the producer is unknown here.
+    /// Records that the coordinator has the partition in a producer's ongoing transaction. With an epoch for
+    /// each transaction (KIP-890), its sequence `starts_at_zero` even if the producer is unknown here.
     pub fn confirm_transaction(
         &self,
         producer: ProducerEpoch,
@@ -218,7 +221,8 @@ impl<B: IoBackend> Partition<B> {
         }
         if leader.proposed.iter().len() >= OPEN_TRANSACTIONS_PER_PARTITION_MAX {
             let message = format!(
-                "the limit of {OPEN_TRANSACTIONS_PER_PARTITION_MAX} open transactions is reached; retry when one has ended"
+                "the limit of {OPEN_TRANSACTIONS_PER_PARTITION_MAX} open transactions is reached; retry when \
+                 one has ended"
             );
             return Err(self.error(Code::Busy, &message));
         }
@@ -229,8 +233,8 @@ impl<B: IoBackend> Partition<B> {
         Ok(())
     }
 
-    /// Proposes a transaction's marker, whatever the free space and the ISR. If the transaction is not open, a
-    /// command takes its place, whose commit also proves that this replica still leads.
+    /// Proposes a transaction's marker, whatever the free space and the ISR. If the transaction is not open,
+    /// a command takes its place, whose commit also proves that this replica still leads.
     pub(crate) fn propose_marker(
         &self,
         producer: ProducerEpoch,

@@ -77,8 +77,8 @@ impl ReplicaState {
         }
     }
 
-    /// After a promotion, or a change of the leader or the order, nothing shows which jobs have waited for a scheduled one.
-    /// So all get a whole time to live.
+    /// After a promotion, or a change of the leader or the order, nothing shows which jobs have waited for a
+    /// scheduled one. So all get a whole time to live.
     fn spares_jobs(&self, now: Mono, retention_ms: u64) -> bool {
         self.order_since.is_some_and(|(_, since)| now.since(since) < Duration::from_millis(retention_ms))
     }
@@ -129,7 +129,8 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         });
     }
 
-    /// Runs one retention pass. It does nothing before the first metadata view, which has the topics' settings.
+    /// Runs one retention pass. It does nothing before the first metadata view, which has the topics'
+    /// settings.
     pub async fn retain_once(&self) {
         if !self.shard.has_view() {
             return;
@@ -293,7 +294,8 @@ impl<B: IoBackend> RetentionEnforcer<B> {
             tracing::warn!(
                 topic = %topic.name,
                 bytes,
-                "a lowered [topic] default will delete records in {minutes} minutes; to keep them, run `flumen topic alter {}{}`",
+                "a lowered [topic] default will delete records in {minutes} minutes; to keep them, run \
+                 `flumen topic alter {}{}`",
                 topic.name,
                 options.collect::<String>()
             );

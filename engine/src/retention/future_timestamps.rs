@@ -51,8 +51,9 @@ impl<B: IoBackend> RetentionEnforcer<B> {
                 ?client_id,
                 %address,
                 ahead_ms,
-                "a record's timestamp is more than an hour in the future, which delays retention; fix the producer's clock or \
-                 unit, or refuse such records with `flumen topic alter {} --set message.timestamp.after.max.ms={FUTURE_TIMESTAMP_MS}`",
+                "a record's timestamp is more than an hour in the future, which delays retention; fix the \
+                 producer's clock or unit, or refuse such records with `flumen topic alter {} --set \
+                 message.timestamp.after.max.ms={FUTURE_TIMESTAMP_MS}`",
                 topic.name
             );
         }

@@ -199,8 +199,8 @@ impl<B: IoBackend> Shard<B> {
         let Some(first) = unknown.first() else { return Ok(()) };
         if !is_cluster {
             let message = format!(
-                "partition {} is stored here but is missing from the node's metadata, whose newest part must be \
-                 lost; restore the directory from a backup (docs/operate.md)",
+                "partition {} is stored here but is missing from the node's metadata, whose newest part must \
+                 be lost; restore the directory from a backup (docs/operate.md)",
                 first.name()
             );
             return Err(Error::new(Code::Corrupt, message));

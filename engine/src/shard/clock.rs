@@ -24,7 +24,8 @@ pub(super) const BATCH_TICKS: u64 = 5;
 /// After this long without a message from its leader, it gets each tick on time.
 const OVERDUE_TICKS: u64 = 30;
 
-/// A frame of its own costs both nodes a wake-up, so the messages of a quiescence wait about this long for another.
+/// A frame of its own costs both nodes a wake-up, so the messages of a quiescence wait about this long for
+/// another.
 const DEFERRAL_TICKS: u64 = 3;
 
 /// A gap this long between ticks means that the process was paused.
@@ -62,7 +63,8 @@ impl RaftClock {
         self.awake_at.get().is_some()
     }
 
-    /// Runs a due tick when a Raft message arrives. The drive monitor then gets frequent ticks without a timer.
+    /// Runs a due tick when a Raft message arrives. The drive monitor then gets frequent ticks without a
+    /// timer.
     pub(super) fn on_message(&self, now_ticks: u64) {
         if self.awake_at.get().is_some_and(|at| at < now_ticks) {
             self.timers_changed.notify_one();
@@ -149,7 +151,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// Reports what the heartbeats have shown of another node.
     pub fn on_node_alive(&self, node: NodeId, contact: NodeContact) {
-        // A new heartbeat must not hide a gap before it, in which the followers may have elected another leader.
+        // A new heartbeat must not hide a gap before it, in which the followers may have elected another
+        // leader.
         self.detect_pause();
         if self.liveness.expire(self.now_ticks()) {
             self.wake_all();
@@ -171,7 +174,8 @@ impl<B: IoBackend> Shard<B> {
         self.wake_at(replica, replica.driver().borrow_mut().as_mut(), self.now_ticks());
     }
 
-    /// The same, for a caller that has the driver. A pause that is not counted yet also counts against the lease.
+    /// The same, for a caller that has the driver. A pause that is not counted yet also counts against the
+    /// lease.
     pub(super) fn wake_at(&self, replica: &dyn RaftReplica<B>, driver: Option<&mut Driver>, now_ticks: u64) {
         replica.quiesced().set(false);
         let Some(mut timer) = self.clock.quiesced.borrow_mut().remove(&replica.log().raft_group()) else {
@@ -359,8 +363,8 @@ impl<B: IoBackend> Shard<B> {
 }
 
 impl RaftTimer {
-    /// A late timer gives the driver at most [`BATCH_TICKS`], so that a slow node starts no election. The rest
-    /// of the elapsed time still counts against a leader's lease.
+    /// A late timer gives the driver at most [`BATCH_TICKS`], so that a slow node starts no election. The
+    /// rest of the elapsed time still counts against a leader's lease.
     fn count_missed_ticks<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>, now_ticks: u64) {
         let missed = (now_ticks - self.ticked_at).saturating_sub(BATCH_TICKS);
         self.ticked_at += missed;
@@ -387,7 +391,8 @@ impl RaftTimer {
     }
 }
 
-/// All Raft groups get their batches at the same times, so that they share a wake-up and their heartbeats share frames.
+/// All Raft groups get their batches at the same times, so that they share a wake-up and their heartbeats
+/// share frames.
 fn next_batch(now_ticks: u64) -> u64 {
     (now_ticks + 1).next_multiple_of(BATCH_TICKS)
 }

@@ -1,4 +1,5 @@
-//! Searches for the records that a consumer of committed records gets. They pass markers, aborted batches and gaps.
+//! Searches for the records that a consumer of committed records gets. They pass markers, aborted batches and
+//! gaps.
 
 use super::Shard;
 use crate::Partition;
@@ -29,8 +30,9 @@ impl<'a, B: IoBackend> CommittedRecords<'a, B> {
         CommittedRecords { shard, partition }
     }
 
-    /// The first record from an offset on, with its batch's first timestamp. Without a timestamp, the search has
-    /// found no record below the returned offset: it reached the last stable offset, or its limit of reads.
+    /// The first record from an offset on, with its batch's first timestamp. Without a timestamp, the search
+    /// has found no record below the returned offset: it reached the last stable offset, or its limit of
+    /// reads.
     ///
     /// # Errors
     /// As [`Shard::read`].

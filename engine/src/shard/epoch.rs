@@ -26,7 +26,8 @@ impl<B: IoBackend> Shard<B> {
         if epoch > newest {
             return Ok(None);
         }
-        // No offset is assigned twice, so an end that is too high is harmless, and the search needs no object.
+        // No offset is assigned twice, so an end that is too high is harmless, and the search needs no
+        // object.
         let mut search = EpochSearch::new(epoch, partition.remote().local_start(), end);
         while epoch < newest
             && let Some(middle) = search.middle()
@@ -45,8 +46,8 @@ impl<B: IoBackend> Shard<B> {
         Ok(Some((search.found, search.end.max(search.low))))
     }
 
-    /// The leader epoch of the batch that holds `offset`; at the end of the log, the current epoch. It is unknown
-    /// for a batch that is only in the object store.
+    /// The leader epoch of the batch that holds `offset`; at the end of the log, the current epoch. It is
+    /// unknown for a batch that is only in the object store.
     ///
     /// # Errors
     /// As [`Shard::read`].

@@ -52,9 +52,9 @@ pub(crate) struct Summary {
     log: Box<dyn Fn(&Summary)>,
 }
 
-/// Logs a summary. A summary of one partition has the usual fields `topic`, `partition` and `group` instead of
-/// `examples`, and the extra fields that are given. This is a macro so that the line has the log target of the
-/// module that calls it.
+/// Logs a summary. A summary of one partition has the usual fields `topic`, `partition` and `group` instead
+/// of `examples`, and the extra fields that are given. This is a macro so that the line has the log target of
+/// the module that calls it.
 macro_rules! log_summary {
     ($severity:ident, $summary:expr $(, $key:ident)*) => {{
         use $crate::shard::event_summary::{Severity, Summary};

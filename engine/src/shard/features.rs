@@ -28,7 +28,11 @@ impl<B: IoBackend> Shard<B> {
         let is_final = new != 0 && FEATURES_BEFORE_JOURNAL_BYPASS & !view.features() == 0;
         for feature in Feature::finalized(new).chain(is_final.then_some(Feature::JournalBypass)) {
             while let Err(error) = self.log.enable_feature(feature).await {
-                tracing::error!(%error, feature = feature.description(), "failed to enable a cluster feature in the data directory; retrying");
+                tracing::error!(
+                    %error,
+                    feature = feature.description(),
+                    "failed to enable a cluster feature in the data directory; retrying"
+                );
                 self.backend.sleep(RETRY_INTERVAL).await;
                 if self.closing.get() {
                     return Err(shutting_down());

@@ -1,5 +1,5 @@
-//! The interface between a shard and its [background jobs](crate::jobs). A job reaches the shard, and other jobs, only
-//! through it.
+//! The interface between a shard and its [background jobs](crate::jobs). A job reaches the shard, and other
+//! jobs, only through it.
 
 use super::event_summary::EventSummaries;
 use super::read::OffsetAndTimestamp;

@@ -1,6 +1,6 @@
-//! Liveness of remote shards. The heartbeats between two nodes stand in for all their quiesced partitions. Without them
-//! (a node of an earlier release, a stalled core), one Raft group between each pair of shards stays awake as the
-//! sentinel. Times are in ticks of the shard's clock.
+//! Liveness of remote shards. The heartbeats between two nodes stand in for all their quiesced partitions.
+//! Without them (a node of an earlier release, a stalled core), one Raft group between each pair of shards
+//! stays awake as the sentinel. Times are in ticks of the shard's clock.
 
 use flumen_io::Mono;
 use flumen_model::{NodeId, RaftGroupId, ShardId};
@@ -25,7 +25,8 @@ pub(super) type ShardAddress = (NodeId, ShardId);
 pub struct NodeContact {
     /// When its last heartbeat arrived.
     pub heard_at: Mono,
-    /// When all its shards last ran, and it heard this node. That can be too late by the heartbeats' interval.
+    /// When all its shards last ran, and it heard this node. That can be too late by the heartbeats'
+    /// interval.
     pub confirmed_at: Option<Mono>,
 }
 
@@ -75,7 +76,8 @@ impl PeerLiveness {
         }
     }
 
-    /// Records the exit of a node's process. Only heartbeats show a return for certain, so other nodes never count as down.
+    /// Records the exit of a node's process. Only heartbeats show a return for certain, so other nodes never
+    /// count as down.
     pub(super) fn record_exit(&self, node: NodeId) {
         self.down.borrow_mut().extend(self.heard.borrow().contains_key(&node).then_some(node));
     }
@@ -127,8 +129,8 @@ impl PeerLiveness {
         message.max(self.heard.borrow().get(&place.0).copied()).unwrap_or(0)
     }
 
-    /// Expires silent nodes and shards and lapsed sentinels. Returns whether a quiesced Raft group may rely on one,
-    /// or has left out a node that is back.
+    /// Expires silent nodes and shards and lapsed sentinels. Returns whether a quiesced Raft group may rely
+    /// on one, or has left out a node that is back.
     pub(super) fn expire(&self, now_ticks: u64) -> bool {
         let mut last_seen = self.last_seen.borrow_mut();
         let mut sentinels = self.sentinels.borrow_mut();

@@ -1,4 +1,5 @@
-//! The task that applies the controller's metadata updates to a shard, purges deleted topics, and reports back.
+//! The task that applies the controller's metadata updates to a shard, purges deleted topics, and reports
+//! back.
 
 use super::Shard;
 use crate::controller::{MetadataUpdate, ShardReport};

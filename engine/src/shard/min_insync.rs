@@ -18,7 +18,8 @@ impl<B: IoBackend> Shard<B> {
             self.view.borrow().topic_by_id(topic.id).and_then(|old| capped(old, &self.settings_of(old)));
         if before != Some((min_insync_replicas, replicas)) {
             tracing::warn!(topic = %topic.name, min_insync_replicas, replicas,
-                "min.insync.replicas exceeds the topic's replicas and is capped at their number; add replicas or lower the setting");
+                "min.insync.replicas exceeds the topic's replicas and is capped at their number; add \
+                 replicas or lower the setting");
         }
     }
 }

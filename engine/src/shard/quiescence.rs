@@ -1,9 +1,10 @@
 //! The rules by which a Raft group stops ticking, and starts again.
 //!
-//! With node heartbeats, a leader quiesces as soon as all replicas have its log. Its lease then counts from the last
-//! heartbeat that a follower's node has echoed, and a follower's election timeout from no earlier than that one's arrival.
-//! It leaves out a minority whose nodes are down, and wakes when one of them returns.
-//! Without node heartbeats, it waits until it is idle, and relies on a sentinel; see [`PeerLiveness`].
+//! With node heartbeats, a leader quiesces as soon as all replicas have its log. Its lease then counts from
+//! the last heartbeat that a follower's node has echoed, and a follower's election timeout from no earlier
+//! than that one's arrival. It leaves out a minority whose nodes are down, and wakes when one of them
+//! returns. Without node heartbeats, it waits until it is idle, and relies on a sentinel; see
+//! [`PeerLiveness`].
 
 use super::clock::{BATCH_TICKS, RaftTimer};
 use super::liveness::{PeerLiveness, ShardAddress};
@@ -13,13 +14,14 @@ use flumen_replication::{Driver, Liveness, ReplicaId};
 
 /// A Raft group with a leader is idle when its log has not changed for this long.
 const IDLE_AFTER_TICKS: u64 = 50;
-/// Unless its followers confirm it, a leader announces quiescence until this long after the last change, because a
-/// heartbeat may be lost.
+/// Unless its followers confirm it, a leader announces quiescence until this long after the last change,
+/// because a heartbeat may be lost.
 const PARK_AFTER_TICKS: u64 = IDLE_AFTER_TICKS + 35;
-/// The last heartbeat and its responses wait for other traffic, so the leader repeats it only after this time.
+/// The last heartbeat and its responses wait for other traffic, so the leader repeats it only after this
+/// time.
 const CONFIRMATION_TICKS: u64 = 15;
-/// A partition that has changed this recently fails over after one election timeout. The others add the time for which
-/// they were parked, so that a pause of their leader's node starts few elections.
+/// A partition that has changed this recently fails over after one election timeout. The others add the time
+/// for which they were parked, so that a pause of their leader's node starts few elections.
 const ACTIVE_TICKS: u64 = 100;
 /// After a pause of this process, node heartbeats show within this time whether the others were silent.
 pub(super) const SETTLE_TICKS: u64 = 30;
@@ -67,7 +69,8 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
                 Action::Tick
             }
             (true, Some(basis)) => {
-                // An absent member's campaigns would wake a follower of an earlier release, which never confirms.
+                // An absent member's campaigns would wake a follower of an earlier release, which never
+                // confirms.
                 let is_announced = driver.have_all_quiesced()
                     || (unchanged_for >= PARK_AFTER_TICKS && driver.members().all_have_log());
                 let action = match basis {
@@ -129,8 +132,8 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
         Action::Tick
     }
 
-    /// `None` if the leader must wake. It waits for a silent minority until that could campaign, so that a short pause
-    /// causes no message.
+    /// `None` if the leader must wake. It waits for a silent minority until that could campaign, so that a
+    /// short pause causes no message.
     fn lead_on_heartbeats(&self, driver: &mut Driver, is_announced: bool, ticks: u64) -> Option<Action> {
         let silent = others(driver).filter(|id| !self.has_heartbeats(*id)).count();
         let absent = driver.conf().members().filter(|id| driver.members().is_absent(*id)).count();
@@ -163,7 +166,8 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
         None
     }
 
-    /// The controller detects offline nodes by their responses, so node heartbeats cover no internal Raft group.
+    /// The controller detects offline nodes by their responses, so node heartbeats cover no internal Raft
+    /// group.
     fn has_heartbeats(&self, id: ReplicaId) -> bool {
         !self.replica.log().raft_group().is_state()
             && self

@@ -157,7 +157,8 @@ impl<B: IoBackend> Shard<B> {
         if let Err(error) = self.log.checkpoint(&partition.log, &*self).await {
             // The segment flusher uses the same disk and stops the process if necessary. The next read finds
             // the corruption again.
-            log_partition!(error, partition.name(), %error, "failed to checkpoint the corruption mark; it will not survive a restart");
+            log_partition!(error, partition.name(), %error, "failed to checkpoint the corruption mark; it \
+                will not survive a restart");
         }
     }
 

@@ -112,8 +112,8 @@ impl<B: IoBackend> Shard<B> {
         self.disconnect(node, Some(shard));
     }
 
-    /// Reports that the link for a node's heartbeats broke. The node may have restarted, which the closed links of
-    /// idle partitions would not show.
+    /// Reports that the link for a node's heartbeats broke. The node may have restarted, which the closed
+    /// links of idle partitions would not show.
     pub fn on_heartbeat_link_down(&self, node: NodeId) {
         self.liveness.forget_node(node);
         self.disconnect(node, None);
@@ -263,7 +263,8 @@ impl<B: IoBackend> Shard<B> {
         }
         self.take_readys(replica, driver);
         driver.take_committed(entries);
-        // The journal writes in order, so no checkpoint can overtake the entries. A segment flush could overtake a bypass write.
+        // The journal writes in order, so no checkpoint can overtake the entries. A segment flush could
+        // overtake a bypass write.
         if driver.commit() > driver.persisted_index()
             && replica.applies_early()
             && !self.log.is_bypassing(log)

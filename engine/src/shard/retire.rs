@@ -135,9 +135,12 @@ impl<B: IoBackend> Shard<B> {
         if has_trash {
             let log = self.log.clone();
             drop(self.backend.spawn(async move {
-                log.empty_trash()
-                    .await
-                    .inspect_err(|error| tracing::warn!(%error, "failed to delete leftover files; they stay until the next restart"))
+                log.empty_trash().await.inspect_err(|error| {
+                    tracing::warn!(
+                        %error,
+                        "failed to delete leftover files; they stay until the next restart"
+                    )
+                })
             }));
         }
         Ok(())

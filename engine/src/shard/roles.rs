@@ -104,8 +104,8 @@ impl<B: IoBackend> Shard<B> {
             );
         }
         if controller.metadata.is_corrupt() {
-            let message = "the node's metadata is corrupt; run `flumen check`, then restore the directory from a \
-                 backup (docs/operate.md)";
+            let message = "the node's metadata is corrupt; run `flumen check`, then restore the directory \
+                from a backup (docs/operate.md)";
             return Err(Error::new(Code::Corrupt, message));
         }
         let is_ready = || {
@@ -132,9 +132,9 @@ impl<B: IoBackend> Shard<B> {
         let controller = self.require_controller()?;
         let coordinator = self.require_group_coordinator()?;
         if controller.metadata.is_corrupt() {
-            let message = "this node's copy of the metadata is corrupt; run `flumen check`, move the directory \
-                 away and restart the node with an empty one; it recovers everything from the other \
-                 nodes except single-replica partitions";
+            let message = "this node's copy of the metadata is corrupt; run `flumen check`, move the \
+                directory away and restart the node with an empty one; it recovers everything from the other \
+                nodes except single-replica partitions";
             return Err(Error::new(Code::Corrupt, message));
         }
         while !(controller.is_publishable() && controller.view().is_cluster()) {

@@ -28,7 +28,8 @@ pub(super) fn recorder<B: IoBackend>(backend: B, log: &ShardLog<B>, limits: &Lim
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// The ack of a batch that is about to be proposed. It is recorded as a stall if it comes long after `received`.
+    /// The ack of a batch that is about to be proposed. It is recorded as a stall if it comes long after
+    /// `received`.
     pub fn timed_ack(&self, sink: Rc<dyn AckSink>, slot: u64, partition: RaftGroupId, received: Mono) -> Ack {
         Ack { sink, slot, timer: Some(self.stalls.start(partition, received)) }
     }
@@ -38,8 +39,8 @@ impl<B: IoBackend> Shard<B> {
         *self.stalls.counts.borrow()
     }
 
-    /// Measures how late a timer runs. A long pause is a stall of its own, since the requests that wait in their sockets
-    /// meanwhile would look fast.
+    /// Measures how late a timer runs. A long pause is a stall of its own, since the requests that wait in
+    /// their sockets meanwhile would look fast.
     pub(super) async fn watch_core(&self) {
         let recorder = &self.stalls;
         let backend = &self.backend;

@@ -39,8 +39,8 @@ impl StableRead {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// Ends a transaction in partitions that this shard leads, and waits until that is committed. Repeating it
-    /// has no effect. The results are in the order of the partitions.
+    /// Ends a transaction in partitions that this shard leads, and waits until that is committed. Repeating
+    /// it has no effect. The results are in the order of the partitions.
     pub async fn write_markers(
         &self,
         producer: ProducerEpoch,
@@ -82,7 +82,8 @@ impl<B: IoBackend> Shard<B> {
         all
     }
 
-    /// Runs `read`, which reads from `from` up to the high watermark, and applies an isolation level to its result.
+    /// Runs `read`, which reads from `from` up to the high watermark, and applies an isolation level to its
+    /// result.
     ///
     /// # Errors
     /// As [`Shard::read`].
@@ -130,8 +131,8 @@ impl<B: IoBackend> Shard<B> {
         if gap.is_empty() {
             return Ok(StableRead::default());
         }
-        // Clients commit this epoch. A lower one than the next batch's could look like a truncation, and after a
-        // higher one their later offsets would look stale.
+        // Clients commit this epoch. A lower one than the next batch's could look like a truncation, and
+        // after a higher one their later offsets would look stale.
         let epoch = match replica == ReadFrom::Leader || partition.is_serving() {
             true => self.epoch_at(partition, gap.end).await?,
             // A follower does not know the epoch of a batch that it has yet to apply.

@@ -341,8 +341,8 @@ impl<B: IoBackend> SharePartitions<B> {
         self.await_commit(partition, partition.propose_states(share, states)?).await
     }
 
-    /// Whether a connection's end leaves its locks in place. A node that shuts down closes the connections of healthy
-    /// workers, and the order of their keys must hold.
+    /// Whether a connection's end leaves its locks in place. A node that shuts down closes the connections of
+    /// healthy workers, and the order of their keys must hold.
     pub fn keeps_locks(&self, raft_group: RaftGroupId) -> bool {
         self.shard.is_closing()
             && self

@@ -1,5 +1,5 @@
-//! Acquisition from a queue with a job index. Its ready jobs are scattered over the log, so a request reads in several
-//! places, and returns only the batches that it has acquired from.
+//! Acquisition from a queue with a job index. Its ready jobs are scattered over the log, so a request reads
+//! in several places, and returns only the batches that it has acquired from.
 
 use super::acquire::RECORD_BYTES_ESTIMATE;
 use super::excerpt::excerpt;

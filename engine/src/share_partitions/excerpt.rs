@@ -1,5 +1,5 @@
-//! A copy of a batch with only its acquired records, in the form of a compacted batch. Jobs become ready one by one, so
-//! workers would otherwise download and decode each batch many times.
+//! A copy of a batch with only its acquired records, in the form of a compacted batch. Jobs become ready one
+//! by one, so workers would otherwise download and decode each batch many times.
 
 use crate::shares::Acquired;
 use bytes::Bytes;

@@ -1,5 +1,6 @@
-//! The finished jobs of a queue on their way to a standby. They are sent from the newest to the oldest, because most
-//! changes are near the end. A standby has a subset of its source's, so equal totals mean that it has all.
+//! The finished jobs of a queue on their way to a standby. They are sent from the newest to the oldest,
+//! because most changes are near the end. A standby has a subset of its source's, so equal totals mean that
+//! it has all.
 
 use super::SharePartitions;
 use crate::partition::Partition;
@@ -51,8 +52,8 @@ impl FinishedPage {
         Ok(FinishedPage { total, start, ranges: ranges.into() })
     }
 
-    /// Durably adds the jobs that a mirrored partition has copied so far, and returns its own total. It also returns how
-    /// many other offsets it has finished in its time as a queue, which a failback cannot undo.
+    /// Durably adds the jobs that a mirrored partition has copied so far, and returns its own total. It also
+    /// returns how many other offsets it has finished in its time as a queue, which a failback cannot undo.
     ///
     /// # Errors
     /// [`Code::InvalidRequest`] if it is not mirrored, or the errors of a produce.

@@ -1,4 +1,5 @@
-//! The task that fills a queue partition's job index from its log, and expires its jobs. It runs while there is work.
+//! The task that fills a queue partition's job index from its log, and expires its jobs. It runs while there
+//! is work.
 
 use super::SharePartitions;
 use super::acquire::RECORD_BYTES_ESTIMATE;
@@ -44,8 +45,8 @@ struct Expiry {
 }
 
 impl Indexer {
-    /// Whether it is in a long run of scheduled or blocked jobs. A worker must not wait for that, because other
-    /// partitions may have jobs.
+    /// Whether it is in a long run of scheduled or blocked jobs. A worker must not wait for that, because
+    /// other partitions may have jobs.
     pub(super) fn is_far_behind(&self, now: Mono) -> bool {
         now.since(self.searching_since.get()) >= WAIT_MAX
     }
@@ -109,7 +110,8 @@ impl<B: IoBackend> SharePartitions<B> {
         Some(indexer)
     }
 
-    /// Starts the indexer as soon as a new leader serves, so that it reads while the workers find that leader.
+    /// Starts the indexer as soon as a new leader serves, so that it reads while the workers find that
+    /// leader.
     pub(crate) fn index_after_election(self: &Rc<Self>, raft_group: RaftGroupId) {
         let this = self.clone();
         self.shard.spawn(async move {
@@ -127,7 +129,8 @@ impl<B: IoBackend> SharePartitions<B> {
         });
     }
 
-    /// Discards the jobs below `to` that were due before `cutoff`. Moving the log start would delete scheduled and running jobs too.
+    /// Discards the jobs below `to` that were due before `cutoff`. Moving the log start would delete
+    /// scheduled and running jobs too.
     pub(crate) fn expire_jobs(self: &Rc<Self>, partition: &Rc<Partition<B>>, to: Offset, cutoff: UnixMillis) {
         if let Some(indexer) = self.start_indexer(partition) {
             indexer.expiry.set(Some(Expiry { to, cutoff, metadata_version: self.shard.view().version() }));
@@ -221,7 +224,8 @@ impl<B: IoBackend> SharePartitions<B> {
             let (may_continue, concerns_workers) = added.unwrap_or_default();
             scan.offsets.start = scan.offsets.end;
             if concerns_workers {
-                // A waiting worker must learn of a ready job, an earlier due time, and a job that it can resume.
+                // A waiting worker must learn of a ready job, an earlier due time, and a job that it can
+                // resume.
                 partition.wake_watchers();
             }
             task.progress.notify_all();

@@ -15,7 +15,8 @@ const JOB_NANOS: usize = 150;
 pub(super) struct JobReader<'a, I> {
     batches: I,
     order: JobOrder,
-    /// `None` after an error. The batch's remaining offsets are then jobs without a key or a due time, so none is lost.
+    /// `None` after an error. The batch's remaining offsets are then jobs without a key or a due time, so
+    /// none is lost.
     records: Option<RecordReader<'a>>,
     batch_end: Offset,
     /// All jobs below this offset were returned.
@@ -27,7 +28,8 @@ impl<'a, I: Iterator<Item = BatchView<'a>>> JobReader<'a, I> {
         JobReader { batches, order, records: None, batch_end: Offset(0), end: Offset(0) }
     }
 
-    /// Replaces `jobs` with the next ones, and returns whether more may follow. `inspect` sees each readable record.
+    /// Replaces `jobs` with the next ones, and returns whether more may follow. `inspect` sees each readable
+    /// record.
     pub(super) fn read_slice(
         &mut self,
         jobs: &mut Vec<JobInfo>,

@@ -1,5 +1,5 @@
-//! An operator's scan over the unfinished jobs of a queue's partition, which lists or cancels them. It reads the log,
-//! because the index has only hashes of keys, and only the jobs near the workers.
+//! An operator's scan over the unfinished jobs of a queue's partition, which lists or cancels them. It reads
+//! the log, because the index has only hashes of keys, and only the jobs near the workers.
 
 use super::SharePartitions;
 use super::job_reader::JobReader;
@@ -165,7 +165,8 @@ impl<'a, B: IoBackend> JobScan<'a, B> {
         found.filter(|(state, _)| self.query.includes_ready || *state != JobState::Ready)
     }
 
-    /// Takes the states again, because workers have gone on during the reads. There is no await from there to the proposal.
+    /// Takes the states again, because workers have gone on during the reads. There is no await from there to
+    /// the proposal.
     async fn finish(self) -> Result<Vec<JobRow>> {
         self.shares.wait_to_acknowledge().await;
         let mut rows = Vec::new();

@@ -1,5 +1,5 @@
-//! Samples of the keys in a shard's ordered queues. Every shard keeps the lowest hashes, so all sample the same keys, and
-//! the status can find one that is in two partitions.
+//! Samples of the keys in a shard's ordered queues. Every shard keeps the lowest hashes, so all sample the
+//! same keys, and the status can find one that is in two partitions.
 
 use crate::metadata::Topic;
 use crate::shares::JobInfo;

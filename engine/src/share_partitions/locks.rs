@@ -9,7 +9,8 @@ use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Result};
 use std::rc::Rc;
 
-/// Locks that are proposed. A request proposes those of all its partitions before it waits, so they share a write.
+/// Locks that are proposed. A request proposes those of all its partitions before it waits, so they share a
+/// write.
 pub struct PendingLocks<B: IoBackend> {
     partition: Rc<Partition<B>>,
     share: Box<str>,
@@ -18,7 +19,8 @@ pub struct PendingLocks<B: IoBackend> {
 }
 
 impl<B: IoBackend> PendingLocks<B> {
-    /// Proposes the locks of jobs that were just acquired; `None` if the share group does not replicate its locks.
+    /// Proposes the locks of jobs that were just acquired; `None` if the share group does not replicate its
+    /// locks.
     ///
     /// # Errors
     /// Those of a produce. The worker must not get the jobs then.
@@ -101,7 +103,8 @@ pub(super) fn propose_earlier_locks<B: IoBackend>(
         .map(drop)
 }
 
-/// A lock has expired during a slow write, or its job was deleted. The worker only has to send its request again.
+/// A lock has expired during a slow write, or its job was deleted. The worker only has to send its request
+/// again.
 fn retriable(error: Error) -> Error {
     if error.code == Code::NotAcquired { Error::new(Code::NotReady, error.message) } else { error }
 }

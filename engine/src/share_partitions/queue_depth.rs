@@ -1,5 +1,5 @@
-//! The depth and age of the queue partitions that a shard leads. An age may need a disk read, so a task of its own
-//! counts them, and a report never waits long for it.
+//! The depth and age of the queue partitions that a shard leads. An age may need a disk read, so a task of
+//! its own counts them, and a report never waits long for it.
 
 use super::SharePartitions;
 use crate::activity::QueueDepth;
@@ -30,7 +30,8 @@ pub struct Backlog {
     pub counts: Counts,
     /// Those that wait for their key or their due time.
     pub held: HeldJobs,
-    /// The first job that is not held, and the later of its timestamp and its due time. It may need a disk read.
+    /// The first job that is not held, and the later of its timestamp and its due time. It may need a disk
+    /// read.
     pub oldest: Result<(Offset, Option<UnixMillis>)>,
 }
 

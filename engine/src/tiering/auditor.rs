@@ -1,4 +1,5 @@
-//! The audits of one partition's leader: when they run, and what the last one has found. They run beside its uploads.
+//! The audits of one partition's leader: when they run, and what the last one has found. They run beside its
+//! uploads.
 
 use super::audit::{Audit, Depth, Findings};
 use super::{Context, keys};
@@ -13,7 +14,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A partition with a bad object or a failed download is audited after this many check intervals: each minute.
+/// A partition with a bad object or a failed download is audited after this many check intervals: each
+/// minute.
 const RECHECK_INTERVALS: u32 = 6;
 
 pub(super) struct Auditor<B: IoBackend> {
@@ -79,8 +81,8 @@ impl<B: IoBackend> Auditor<B> {
         let (_, keys) = self.context.client_for(&self.partition).ok()?;
         let key = if object.is_hole() { format!("an object in {}", keys.data) } else { keys.extent(&object) };
         let message = format!(
-            "offsets {} to {} cannot be read, because {key} is missing or corrupt; put it back, or save what consumers \
-             can still read, and delete all records before offset {} with `flumen topic trim`",
+            "offsets {} to {} cannot be read, because {key} is missing or corrupt; put it back, or save what \
+             consumers can still read, and delete all records before offset {} with `flumen topic trim`",
             lost.start,
             lost.end.0 - 1,
             lost.end
@@ -88,7 +90,8 @@ impl<B: IoBackend> Auditor<B> {
         Some(self.partition.error(Code::ReadFailed, &message))
     }
 
-    /// Starts a background audit if one is due. Until a repair, readers get the manifest that the last one has rebuilt.
+    /// Starts a background audit if one is due. Until a repair, readers get the manifest that the last one
+    /// has rebuilt.
     pub(super) fn visit(self: &Rc<Self>) {
         let Context { shard, cache, .. } = &*self.context;
         let findings = self.findings();

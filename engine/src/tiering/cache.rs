@@ -1,5 +1,5 @@
-//! A shard's downloads and their results. A lookup never waits: it starts what is missing, and the end of that download
-//! wakes the partition's readers. So a slow store delays no other partition of a fetch.
+//! A shard's downloads and their results. A lookup never waits: it starts what is missing, and the end of
+//! that download wakes the partition's readers. So a slow store delays no other partition of a fetch.
 
 use super::keys::PartitionKeys;
 use super::memory::{MemoryPool, Reservation};
@@ -22,7 +22,8 @@ const DOWNLOADS_MAX: usize = 256;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A block that is unused for this long gives way to one that a reader waits for.
 const BLOCK_IDLE_MIN: Duration = Duration::from_secs(2);
-/// Any entry may go after this time. It exceeds the interval of the retention pass, which looks a document up twice.
+/// Any entry may go after this time. It exceeds the interval of the retention pass, which looks a document up
+/// twice.
 const IDLE_MAX: Duration = Duration::from_secs(12);
 /// A block stays this long unless its memory is needed. A Kafka consumer may pause as long between two polls.
 const BLOCK_IDLE_MAX: Duration = Duration::from_secs(300);
@@ -218,7 +219,8 @@ impl<B: IoBackend> Context<B> {
         Err(Miss::Loading)
     }
 
-    /// Admits a download. Read-ahead gets only half of the memory, and a shard without a block always gets one.
+    /// Admits a download. Read-ahead gets only half of the memory, and a shard without a block always gets
+    /// one.
     fn admit(&self, partition: &Rc<Partition<B>>, part: Part) -> Lookup<Option<Reservation>> {
         let pool = &self.node.borrow().read_memory;
         let now = self.shard.backend.now();

@@ -52,7 +52,8 @@ impl<'a, B: IoBackend> Catalog<'a, B> {
         })
     }
 
-    /// The first data object that ends after `from` and matches. A page must match if one of its objects does.
+    /// The first data object that ends after `from` and matches. A page must match if one of its objects
+    /// does.
     pub(super) fn find(&self, from: Offset, matches: impl Fn(&Extent) -> bool) -> Lookup<Option<Extent>> {
         match self.summary.filter(|summary| from < summary.end).and_then(|summary| summary.oldest) {
             None => Ok(None),

@@ -1,4 +1,5 @@
-//! The task that keeps the cluster's claim on the store. Each node confirms it, and the controller changes it.
+//! The task that keeps the cluster's claim on the store. Each node confirms it, and the controller changes
+//! it.
 
 use super::history::claim_problem;
 use super::{Context, heartbeat, keys};
@@ -132,8 +133,8 @@ fn log_change(old: &StoreClaim, new: &StoreClaim) {
         tracing::warn!("{problem}");
     } else if old.state.writes() && old.rank != new.rank {
         tracing::warn!(
-            "a copy of this cluster has started on the same object store; this cluster keeps the store, and the copy needs \
-             `flumen tiering detach`"
+            "a copy of this cluster has started on the same object store; this cluster keeps the store, and \
+             the copy needs `flumen tiering detach`"
         );
     }
 }

@@ -1,5 +1,6 @@
-//! The deletion of a partition's garbage. An object of this history is garbage if a committed manifest with the same or a
-//! later stamp does not list it. That stays true forever, so it needs no clock, and is safe even on a deposed leader.
+//! The deletion of a partition's garbage. An object of this history is garbage if a committed manifest with
+//! the same or a later stamp does not list it. That stays true forever, so it needs no clock, and is safe
+//! even on a deposed leader.
 
 use super::catalog::{Catalog, after};
 use super::history::delete_own;
@@ -13,8 +14,8 @@ use flumen_model::{Offset, Result};
 use flumen_replication::Term;
 use std::rc::Rc;
 
-/// Deletes a partition's replaced manifests. Returns whether another process has written a later one under this tag, which
-/// happens when a virtual machine returns to a snapshot with its memory.
+/// Deletes a partition's replaced manifests. Returns whether another process has written a later one under
+/// this tag, which happens when a virtual machine returns to a snapshot with its memory.
 pub(super) async fn delete_old_manifests<B: IoBackend>(
     context: &Context<B>,
     partition: &Partition<B>,
@@ -38,7 +39,8 @@ pub(super) async fn delete_old_manifests<B: IoBackend>(
     delete_own(context, &client, &keys.manifests, names).await.map(|()| false)
 }
 
-/// Deletes the garbage among one listing of data objects after `cursor`, up to the base offset `last`. Returns the next cursor.
+/// Deletes the garbage among one listing of data objects after `cursor`, up to the base offset `last`.
+/// Returns the next cursor.
 pub(super) async fn sweep<B: IoBackend>(
     context: &Rc<Context<B>>,
     partition: &Rc<Partition<B>>,
@@ -72,7 +74,8 @@ pub(super) async fn sweep<B: IoBackend>(
         let is_needed = after(&manifest.extents, from).next().is_some_and(|extent| extent.name == name)
             || listed.is_some_and(|object| object.name == name)
             || listed.is_some_and(|object| object.is_hole() && base >= object.base);
-        // The store lacked it when the leader looked for uploads after a data loss, so it may be the only copy.
+        // The store lacked it when the leader looked for uploads after a data loss, so it may be the only
+        // copy.
         let is_stranded = base < gap
             && catalog.summary.is_some()
             && first_offset_in(Term(name.stamp.term)) < gap
@@ -97,7 +100,8 @@ pub(super) async fn sweep<B: IoBackend>(
     delete_own(context, &client, &keys.data, garbage).await.map(|()| next)
 }
 
-/// Deletes the first expired objects although the committed manifest lists them: a full store takes no new manifest.
+/// Deletes the first expired objects although the committed manifest lists them: a full store takes no new
+/// manifest.
 pub(super) async fn delete_expired<B: IoBackend>(
     context: &Rc<Context<B>>,
     partition: &Rc<Partition<B>>,

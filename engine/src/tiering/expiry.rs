@@ -1,5 +1,6 @@
-//! What retention may delete of a partition, with both tiers counted once. Where a manifest is not cached, the result is
-//! lower until a later pass. Deleting all uploaded records needs no manifest, so it works while the store is down.
+//! What retention may delete of a partition, with both tiers counted once. Where a manifest is not cached,
+//! the result is lower until a later pass. Deleting all uploaded records needs no manifest, so it works while
+//! the store is down.
 
 use super::catalog::Catalog;
 use crate::Partition;

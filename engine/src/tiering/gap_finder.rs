@@ -1,5 +1,6 @@
-//! The search for offset gaps among a partition's uploaded records, so that record counts and lag can leave them out.
-//! Only an object that spans more offsets than it can have records is read, and only one block of it for each gap.
+//! The search for offset gaps among a partition's uploaded records, so that record counts and lag can leave
+//! them out. Only an object that spans more offsets than it can have records is read, and only one block of
+//! it for each gap.
 
 use super::Context;
 use super::cache::Lookup;

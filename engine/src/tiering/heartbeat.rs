@@ -1,5 +1,6 @@
-//! A node's heartbeats in the store. A clone of a running virtual machine draws no new tag, because it never starts.
-//! It finds a later heartbeat than its own, stops changing the store, and has its controller make a new claim.
+//! A node's heartbeats in the store. A clone of a running virtual machine draws no new tag, because it never
+//! starts. It finds a later heartbeat than its own, stops changing the store, and has its controller make a
+//! new claim.
 
 use super::claim_keeper::PROBATION_CHECKS;
 use super::shared_store::SharedStoreCheck;
@@ -42,7 +43,8 @@ fn newest(names: &[ObjectName], tag: u32) -> u64 {
     names.iter().filter(|name| name.tag() == tag).map(|name| name.stamp.sequence).max().unwrap_or(0)
 }
 
-/// Lists this node's heartbeats. If another process has written one, [`Context::claim`] permits no change afterwards.
+/// Lists this node's heartbeats. If another process has written one, [`Context::claim`] permits no change
+/// afterwards.
 pub(super) async fn check<B: IoBackend>(
     context: &Context<B>,
     client: &StoreClient<B>,
@@ -55,8 +57,8 @@ pub(super) async fn check<B: IoBackend>(
         && own.shared_tag.swap(tag.into(), Relaxed) != u64::from(tag)
     {
         tracing::warn!(
-            "another process has used the object store as this node, so this one may be a clone of a virtual machine; \
-             see `flumen tiering status`"
+            "another process has used the object store as this node, so this one may be a clone of a virtual \
+             machine; see `flumen tiering status`"
         );
     }
     Ok(names)

@@ -8,21 +8,24 @@ use std::sync::atomic::Ordering::Relaxed;
 use uuid::Uuid;
 
 /// What an operator does about another history.
-pub(super) const CONFLICT_REMEDY: &str = "if this cluster is a copy, run `flumen tiering detach`. Otherwise stop the other one, \
-     save what only it has uploaded with `flumen topic restore NAME --as OTHER --from URL`, and run `flumen tiering \
-     attach --accept-loss`, which deletes the records that only the other one has uploaded, in all tiered topics";
+pub(super) const CONFLICT_REMEDY: &str = "if this cluster is a copy, run `flumen tiering detach`. Otherwise \
+    stop the other one, save what only it has uploaded with `flumen topic restore NAME --as OTHER --from \
+    URL`, and run `flumen tiering attach --accept-loss`, which deletes the records that only the other one \
+    has uploaded, in all tiered topics";
 
 /// Why a cluster in this state does not upload.
 pub fn claim_problem(state: ClaimState) -> Option<String> {
     Some(match state {
         ClaimState::Probation | ClaimState::Owner => return None,
         ClaimState::Outranked => format!(
-            "another copy of this cluster has claimed the object store, so this one neither uploads nor deletes; {CONFLICT_REMEDY}"
+            "another copy of this cluster has claimed the object store, so this one neither uploads nor \
+             deletes; {CONFLICT_REMEDY}"
         ),
-        ClaimState::Detached => {
-            "this cluster is detached from the object store, and only reads it; `flumen tiering attach` ends that".to_owned()
-        }
-        _ => "the controller has not claimed the object store since the cluster's start; see its log".to_owned(),
+        ClaimState::Detached => "this cluster is detached from the object store, and only reads it; `flumen \
+            tiering attach` ends that"
+            .to_owned(),
+        _ => "the controller has not claimed the object store since the cluster's start; see its log"
+            .to_owned(),
     })
 }
 
@@ -120,7 +123,8 @@ impl History {
     }
 }
 
-/// Deletes those of some unneeded objects that no other history can need. Every deletion of records goes through here.
+/// Deletes those of some unneeded objects that no other history can need. Every deletion of records goes
+/// through here.
 pub(super) async fn delete_own<B: IoBackend>(
     context: &Context<B>,
     client: &StoreClient<B>,

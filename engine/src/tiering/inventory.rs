@@ -1,5 +1,6 @@
-//! The data objects of a partition, as the store has them now. Where a manifest or a page is lost, their names and indexes
-//! say the same. A leader uploads only committed records, so any object of its history is as good as another.
+//! The data objects of a partition, as the store has them now. Where a manifest or a page is lost, their
+//! names and indexes say the same. A leader uploads only committed records, so any object of its history is
+//! as good as another.
 
 use super::StoreClient;
 use super::catalog::after;
@@ -47,7 +48,8 @@ impl<'a, B: IoBackend> Inventory<'a, B> {
         self.sizes.get(&(object.base, object.name)).is_some_and(|bytes| *bytes >= object.index_range().end)
     }
 
-    /// The unexpired data objects of a manifest, with a hole for each lost page, and whether there is such a page.
+    /// The unexpired data objects of a manifest, with a hole for each lost page, and whether there is such a
+    /// page.
     pub(super) async fn flatten(&self, manifest: &Manifest) -> Result<(Vec<Extent>, bool)> {
         let mut objects = Vec::new();
         let mut lacks_page = false;
@@ -72,7 +74,8 @@ impl<'a, B: IoBackend> Inventory<'a, B> {
         Ok((objects, lacks_page))
     }
 
-    /// Replaces holes by the objects that the store has of them, up to a stamp. What is still missing remains a hole.
+    /// Replaces holes by the objects that the store has of them, up to a stamp. What is still missing remains
+    /// a hole.
     pub(super) async fn fill(
         &self,
         history: &History,
@@ -99,8 +102,8 @@ impl<'a, B: IoBackend> Inventory<'a, B> {
         Ok(filled)
     }
 
-    /// All that the store has of a history, without pages: the objects of its last known manifest, and the later ones with
-    /// these stamps. Without a manifest, the stamps start at the default.
+    /// All that the store has of a history, without pages: the objects of its last known manifest, and the
+    /// later ones with these stamps. Without a manifest, the stamps start at the default.
     pub(super) async fn recover(
         &self,
         history: &History,
@@ -160,7 +163,8 @@ impl<'a, B: IoBackend> Inventory<'a, B> {
         Ok(found)
     }
 
-    /// The extent of a data object with an intact index. A page's extents go to `paged`, which saves their requests.
+    /// The extent of a data object with an intact index. A page's extents go to `paged`, which saves their
+    /// requests.
     async fn describe(
         &self,
         base: Offset,

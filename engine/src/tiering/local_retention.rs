@@ -89,7 +89,8 @@ impl<B: IoBackend> LocalRetention<B> {
         ((has_loss && to > from) || self.frees_space(from, to)).then_some(to)
     }
 
-    /// Reads the next records that are due back from the store, and returns the offset below which they may go.
+    /// Reads the next records that are due back from the store, and returns the offset below which they may
+    /// go.
     pub(super) async fn confirm(&self, auditor: &Auditor<B>) -> Result<Offset> {
         let (client, keys) = self.context.client_for(&self.partition)?;
         let catalog = Catalog::of(&self.context, &self.partition);

@@ -31,8 +31,8 @@ impl ObjectBuilder {
         }
     }
 
-    /// An object for offsets whose records are lost. It has the abort markers that were among them, by the index of the
-    /// object before: a backup and a mirror know aborts only from markers.
+    /// An object for offsets whose records are lost. It has the abort markers that were among them, by the
+    /// index of the object before: a backup and a mirror know aborts only from markers.
     pub(super) fn for_lost(
         offsets: Range<Offset>,
         aborted: &[AbortedTransaction],

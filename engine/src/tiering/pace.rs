@@ -1,4 +1,5 @@
-//! The recent rate of each sequential reader, from which its read-ahead follows. A reader is known by its position.
+//! The recent rate of each sequential reader, from which its read-ahead follows. A reader is known by its
+//! position.
 
 use flumen_model::{Mono, Offset, RaftGroupId};
 use std::cell::RefCell;
@@ -10,8 +11,8 @@ use std::time::Duration;
 const MEMORY: Duration = Duration::from_secs(2);
 /// The read-ahead is this multiple of those bytes, so that it grows within a few round trips.
 const GROWTH: usize = 2;
-/// Parallel downloads on a slow link end together, and the reader then looks fast for a moment. So the read-ahead is also
-/// limited by its rate over this time.
+/// Parallel downloads on a slow link end together, and the reader then looks fast for a moment. So the
+/// read-ahead is also limited by its rate over this time.
 const LONG_MEMORY: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Default)]

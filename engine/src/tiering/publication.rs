@@ -1,7 +1,8 @@
 //! One attempt of a leader to replace its partition's manifest. A partition has one at a time.
 //!
-//! The manifest is written before its name is committed, and always extends the committed one. So the newest manifest in
-//! the store has every committed object, and is all that a restore or a leader after a data loss needs.
+//! The manifest is written before its name is committed, and always extends the committed one. So the newest
+//! manifest in the store has every committed object, and is all that a restore or a leader after a data loss
+//! needs.
 
 mod adoption;
 
@@ -94,7 +95,8 @@ impl<'a, B: IoBackend> Publication<'a, B> {
         self.tag.map_or(name, |tag| name.with_tag(tag))
     }
 
-    /// Drops the expired objects, and adds one of about `bytes`, or else the one that the last attempt has left.
+    /// Drops the expired objects, and adds one of about `bytes`, or else the one that the last attempt has
+    /// left.
     pub(super) async fn extend(self, bytes: Option<usize>) -> Result<()> {
         self.client.check_marker().await?;
         let catalog = Catalog::of(self.context, self.partition);
@@ -114,7 +116,8 @@ impl<'a, B: IoBackend> Publication<'a, B> {
         self.publish(manifest, Offset(0)).await
     }
 
-    /// Uploads the local records of bad objects again, and publishes the manifest that an audit has put together.
+    /// Uploads the local records of bad objects again, and publishes the manifest that an audit has put
+    /// together.
     pub(super) async fn repair(self, findings: &Findings) -> Result<()> {
         assert_eq!(
             self.partition.remote().manifest().map(|old| old.name),
@@ -217,7 +220,11 @@ impl<'a, B: IoBackend> Publication<'a, B> {
             Manifest { log_start, extents: source.extents, ..describe(context, partition, topic) };
         manifest.extents.retain(|extent| extent.end > log_start);
         if manifest.end() < partition.remote().end() {
-            return Err(partition.error(Code::ReadFailed, "the newest manifest in the store lacks committed records; does a copy of this cluster use the same store?"));
+            return Err(partition.error(
+                Code::ReadFailed,
+                "the newest manifest in the store lacks committed records; does a copy of this cluster use \
+                 the same store?",
+            ));
         }
         let catalog = Catalog::of(context, partition);
         let oldest = context.wait(|| catalog.find_in(&manifest, log_start, |_| true)).await?;
@@ -264,7 +271,8 @@ impl<'a, B: IoBackend> Publication<'a, B> {
         }
     }
 
-    /// Waits until this replica has applied the command. An ack can come before that, and the next attempt needs the new state.
+    /// Waits until this replica has applied the command. An ack can come before that, and the next attempt
+    /// needs the new state.
     async fn commit(&self, command: TierCommand) -> Result<()> {
         let shard = &self.context.shard;
         let remote = self.partition.remote();

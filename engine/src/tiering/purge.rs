@@ -57,7 +57,11 @@ pub(super) async fn run<B: IoBackend>(context: Rc<Context<B>>) {
                 }
                 Ok(()) => drop(context.failing_purges.borrow_mut().remove(id)),
                 Err(error) => {
-                    tracing::warn!(topic = %name, %error, "failed to delete the objects of a deleted topic; retrying");
+                    tracing::warn!(
+                        topic = %name,
+                        %error,
+                        "failed to delete the objects of a deleted topic; retrying"
+                    );
                     context.failing_purges.borrow_mut().insert(*id, name.clone());
                 }
             }

@@ -1,5 +1,6 @@
-//! Whether a node reaches the store. Nodes notice an outage and its end at different times, so a node is in doubt for a
-//! while before and after it counts as cut off. An outage of the store itself then moves no leader.
+//! Whether a node reaches the store. Nodes notice an outage and its end at different times, so a node is in
+//! doubt for a while before and after it counts as cut off. An outage of the store itself then moves no
+//! leader.
 
 use super::Context;
 use super::store::REQUEST_TIMEOUT;
@@ -50,7 +51,10 @@ pub(super) async fn watch<B: IoBackend>(context: Rc<Context<B>>) {
             match result {
                 Ok(()) => tracing::info!("this node reaches the object store again"),
                 Err(error) => {
-                    tracing::warn!(%error, "this node cannot reach the object store; see `flumen tiering status`")
+                    tracing::warn!(
+                        %error,
+                        "this node cannot reach the object store; see `flumen tiering status`"
+                    )
                 }
             }
         }

@@ -1,5 +1,5 @@
-//! Reads of records that are only in the store. A result is within one block, so it never spans a restore's gap, after
-//! which producer ids can repeat.
+//! Reads of records that are only in the store. A result is within one block, so it never spans a restore's
+//! gap, after which producer ids can repeat.
 
 use super::Context;
 use super::cache::{Key, Lookup, Miss, place_of};
@@ -28,7 +28,8 @@ const SEQUENTIAL_BYTES_MIN: usize = 16 << 10;
 pub struct RemoteReader<B: IoBackend>(pub(super) Rc<Context<B>>);
 
 impl<B: IoBackend> RemoteReader<B> {
-    /// Whether a read at this offset would not wait. Otherwise the partition's watchers are woken when it is worth retrying.
+    /// Whether a read at this offset would not wait. Otherwise the partition's watchers are woken when it is
+    /// worth retrying.
     pub fn is_ready(&self, partition: &Rc<Partition<B>>, from: Offset) -> Result<bool> {
         match self.block_at(partition, partition.effective_start(from)) {
             Ok(_) => Ok(true),
@@ -48,7 +49,8 @@ impl<B: IoBackend> RemoteReader<B> {
         blocks.chunk_by(move |one, next| one.position / bytes == next.position / bytes)
     }
 
-    /// The offsets of the block with an offset, its bytes, and the cache entry that ends with it, if one does.
+    /// The offsets of the block with an offset, its bytes, and the cache entry that ends with it, if one
+    /// does.
     fn block_at(
         &self,
         partition: &Rc<Partition<B>>,
@@ -149,7 +151,8 @@ impl<B: IoBackend> RemoteReader<B> {
             .await
     }
 
-    /// The first offset from `from` on, and below the local start offset, whose batch has at least this timestamp.
+    /// The first offset from `from` on, and below the local start offset, whose batch has at least this
+    /// timestamp.
     pub(crate) async fn find_time(
         &self,
         partition: &Rc<Partition<B>>,

@@ -1,5 +1,5 @@
-//! The restore of a topic from a store alone. Its objects are verified and copied under this cluster's ids. The topic is
-//! then created as if it had lost all its data, so that each leader adopts the copied manifest.
+//! The restore of a topic from a store alone. Its objects are verified and copied under this cluster's ids.
+//! The topic is then created as if it had lost all its data, so that each leader adopts the copied manifest.
 
 mod copier;
 mod histories;
@@ -204,8 +204,8 @@ impl<B: IoBackend> Restore<B> {
         }
         let missing = || {
             refusal(format!(
-                "{from} has no topic {name}; pass the URL that the old cluster had in `flumen tiering set`, and see \
-                 `flumen tiering list --from URL`"
+                "{from} has no topic {name}; pass the URL that the old cluster had in `flumen tiering set`, \
+                 and see `flumen tiering list --from URL`"
             ))
         };
         found.pop().map(|(_, topic)| topic).ok_or_else(missing)
@@ -249,8 +249,8 @@ impl<B: IoBackend> Restore<B> {
         };
         if let Some(number) = all.iter().position(is_unknown).filter(|_| !self.request.accept_loss) {
             return Err(refusal(format!(
-                "partition {number} has no manifest in {}, so records may be missing; copy the store again, or pass \
-                 --accept-loss to restore the topic without them",
+                "partition {number} has no manifest in {}, so records may be missing; copy the store again, \
+                 or pass --accept-loss to restore the topic without them",
                 topic.folder
             )));
         }

@@ -1,4 +1,5 @@
-//! The backoff of a leader's failed work. Each kind has its own, so that a failing upload delays no deletion, and the reverse.
+//! The backoff of a leader's failed work. Each kind has its own, so that a failing upload delays no deletion,
+//! and the reverse.
 
 use flumen_model::{Error, Mono};
 use std::collections::BTreeMap;
@@ -34,7 +35,8 @@ struct Failure {
 pub(super) struct Retries(BTreeMap<Work, Failure>);
 
 impl Retries {
-    /// The first of the due work that may run now, apart from `held`. It forgets the failures of all other work.
+    /// The first of the due work that may run now, apart from `held`. It forgets the failures of all other
+    /// work.
     pub(super) fn choose(&mut self, due: &[Work], held: Option<Work>, now: Mono) -> Option<Work> {
         self.0.retain(|work, _| due.contains(work));
         due.iter()

@@ -1,5 +1,5 @@
-//! The check that a node uses the same store as the others. A copy of the store has the marker too, but their new
-//! heartbeats do not appear in it.
+//! The check that a node uses the same store as the others. A copy of the store has the marker too, but their
+//! new heartbeats do not appear in it.
 
 use super::{Context, StoreClient, keys};
 use crate::tiered::ObjectName;
@@ -11,8 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 /// The check runs after this many of the node's own heartbeats.
 const HEARTBEATS_PER_CHECK: u64 = 3;
 
-pub(super) const PROBLEM: &str = "its leader sees no new heartbeats of the other nodes in the object store, so local \
-     records stay; check that no node uses a copy of the store, that all may write to it, and that it is not full";
+pub(super) const PROBLEM: &str = "its leader sees no new heartbeats of the other nodes in the object store, \
+    so local records stay; check that no node uses a copy of the store, that all may write to it, and that \
+    it is not full";
 
 #[derive(Default)]
 pub(super) struct SharedStoreCheck {
@@ -48,7 +49,8 @@ fn other_voters<B: IoBackend>(context: &Context<B>) -> Vec<NodeId> {
     others.map(|node| node.id).collect()
 }
 
-/// Whether local records may be given up for this node's objects. A cluster without a claim has no heartbeats.
+/// Whether local records may be given up for this node's objects. A cluster without a claim has no
+/// heartbeats.
 pub(super) fn is_trusted<B: IoBackend>(context: &Context<B>) -> bool {
     let sharing = &context.node.borrow().sharing;
     !sharing.is_alone()

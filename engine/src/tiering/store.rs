@@ -29,7 +29,8 @@ const BULK_BYTES: u64 = 16 << 20;
 const CORRUPT_READS: usize = 3;
 const CHECKSUM_SLICE_BYTES: usize = 128 << 10;
 
-/// The result of a request, or the cause of its failure. Dropping it cancels the request if that is still possible.
+/// The result of a request, or the cause of its failure. Dropping it cancels the request if that is still
+/// possible.
 pub type StoreFuture<T> = Pin<Box<dyn Future<Output = std::result::Result<T, String>>>>;
 
 /// The sign that a download still receives bytes, which restarts its timeout.
@@ -51,7 +52,8 @@ pub trait ObjectStore: Debug + Send + Sync {
     fn get(&self, url: &str, key: &str, range: Option<Range<u64>>, progress: Progress) -> StoreFuture<Bytes>;
     /// The size of an object; `None` if it does not exist.
     fn size(&self, url: &str, key: &str) -> StoreFuture<Option<u64>>;
-    /// The first [`LIST_NAMES_MAX`] names of objects in a folder that sort after `after`, in order, with their sizes.
+    /// The first [`LIST_NAMES_MAX`] names of objects in a folder that sort after `after`, in order, with
+    /// their sizes.
     fn list(&self, url: &str, folder: &str, after: &str) -> StoreFuture<Vec<(String, u64)>>;
     /// The names of the folders in a folder.
     fn folders(&self, url: &str, folder: &str) -> StoreFuture<Vec<String>>;
@@ -241,7 +243,8 @@ impl<B: IoBackend> StoreClient<B> {
         }
     }
 
-    /// Reads bytes that pass a check. `None` means that the object is missing or corrupt, and an error that this is unknown.
+    /// Reads bytes that pass a check. `None` means that the object is missing or corrupt, and an error that
+    /// this is unknown.
     async fn get_intact<T>(
         &self,
         key: &str,

@@ -69,8 +69,8 @@ impl CompactionOrder {
 pub struct CompactionOrders {
     latest: CompactionOrder,
     /// The finished passes that end above the horizon: each one's `up_to`, ascending, and a time by which it
-    /// had finished. `delete.retention.ms` counts from there, because until then a consumer could read a value
-    /// that a tombstone deletes.
+    /// had finished. `delete.retention.ms` counts from there, because until then a consumer could read a
+    /// value that a tombstone deletes.
     passes: Vec<(Offset, UnixMillis)>,
 }
 

@@ -1,6 +1,7 @@
 //! Max-min fair division of a limit, so that only its largest users lose anything.
 
-/// The largest share such that the sizes, each capped at it, add up to at most `limit`. `None` if they fit as they are.
+/// The largest share such that the sizes, each capped at it, add up to at most `limit`. `None` if they fit as
+/// they are.
 pub fn fair_share(mut sizes: Vec<u64>, mut limit: u64) -> Option<u64> {
     sizes.sort_unstable();
     for (place, size) in sizes.iter().enumerate() {

@@ -44,7 +44,8 @@ pub struct SourceState {
     pub leader_epoch: i64,
     /// The base offset of the first of them, which may not be copied yet.
     pub epoch_start: Offset,
-    /// An offset that the source has reached. It is stored again only if the gap of a promotion must end later.
+    /// An offset that the source has reached. It is stored again only if the gap of a promotion must end
+    /// later.
     pub end: Offset,
 }
 
@@ -79,7 +80,8 @@ pub enum MirrorCommand {
     },
     /// The partition has all records that the source had at this time.
     Synced(UnixMillis),
-    /// Ends the open transactions that the source has committed. Compaction may have removed their markers there.
+    /// Ends the open transactions that the source has committed. Compaction may have removed their markers
+    /// there.
     ReleaseCommitted,
     /// The copy ends at this offset. Only abort markers and a gap follow before the promotion.
     EndCopy(Offset),

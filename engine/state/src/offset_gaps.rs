@@ -1,9 +1,11 @@
-//! The gaps that a data loss or a forced promotion leaves in a partition's offsets, which are no jobs and no lag.
+//! The gaps that a data loss or a forced promotion leaves in a partition's offsets, which are no jobs and no
+//! lag.
 
 use flumen_model::Offset;
 use std::ops::Range;
 
-/// A log resumes at a multiple of this after a loss. A lost log is assumed to have had fewer records than half of it.
+/// A log resumes at a multiple of this after a loss. A lost log is assumed to have had fewer records than
+/// half of it.
 pub const OFFSET_STEP: u64 = 1_000_000_000_000;
 /// A segment cannot span this many offsets, so the segments show every such gap.
 pub const GAP_OFFSETS_MIN: u64 = 1 << 32;
@@ -20,7 +22,8 @@ impl OffsetGaps {
         range.end.0.saturating_sub(range.start.0) >= GAP_OFFSETS_MIN
     }
 
-    /// Adds the gap of a mirror's promotion at `start`, which the metadata knows even without the object store.
+    /// Adds the gap of a mirror's promotion at `start`, which the metadata knows even without the object
+    /// store.
     pub fn with_promotion(mut self, start: Offset, high_watermark: Offset) -> OffsetGaps {
         let is_known = self.0.first().is_some_and(|(first, _)| first.0 < start.0 + GAP_OFFSETS_MIN);
         let end = Offset((start.0 + OFFSET_STEP / 2).next_multiple_of(OFFSET_STEP));
@@ -32,8 +35,8 @@ impl OffsetGaps {
         self
     }
 
-    /// The offsets in a range that are in no gap. If the start of a gap is unknown, as while the object store is
-    /// unreachable, only those after it count.
+    /// The offsets in a range that are in no gap. If the start of a gap is unknown, as while the object store
+    /// is unreachable, only those after it count.
     pub fn count(&self, range: Range<Offset>) -> u64 {
         let count = self.outside_known_gaps(range.clone());
         if count < RECORDS_MAX { count } else { count.min(range.end.0 % OFFSET_STEP) }

@@ -1,5 +1,5 @@
-//! The transactions that are open in one partition. A partition command opens one, and its marker closes it. A
-//! batch alone opens nothing, since release 0.1.0 stored native batches with the transactional attribute.
+//! The transactions that are open in one partition. A partition command opens one, and its marker closes it.
+//! A batch alone opens nothing, since release 0.1.0 stored native batches with the transactional attribute.
 //! The crate's `FORMAT.md` has the layouts.
 
 use crate::metadata::flat::{ReadContext, Reader, put_count, put_head, put_producer};

@@ -111,7 +111,8 @@ pub struct Producers {
     known: usize,
     /// The producers with an open transaction. They are never evicted, so no transaction gets a duplicate.
     pinned: BTreeSet<ProducerId>,
-    /// Seconds since the table was created or restored. Batch timestamps are the client's, and may be years old.
+    /// Seconds since the table was created or restored. Batch timestamps are the client's, and may be years
+    /// old.
     clock: u32,
 }
 

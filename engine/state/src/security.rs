@@ -1,6 +1,6 @@
 //! The security tables of the cluster metadata: the mode, users, super users, ACLs and quotas. Every core
-//! reads them through its [`MetadataView`](crate::metadata::MetadataView), so a login or an access check needs
-//! neither another core nor a quorum. A change copies only the pages that it touches.
+//! reads them through its [`MetadataView`](crate::metadata::MetadataView), so a login or an access check
+//! needs neither another core nor a quorum. A change copies only the pages that it touches.
 
 mod acls;
 mod apply;
@@ -111,7 +111,8 @@ impl SecurityTables {
     }
 
     /// Whether a client may perform an operation on a resource, regardless of the mode. A super user may.
-    /// Anyone else needs a matching allow for one of its [`principals`], and a matching deny for none. Does not allocate.
+    /// Anyone else needs a matching allow for one of its [`principals`], and a matching deny for none. Does
+    /// not allocate.
     pub fn allows(
         &self,
         principals: &str,

@@ -29,8 +29,9 @@ pub use terms::{Rules, Share, Start, Terms};
 use flumen_model::Offset;
 use std::collections::BTreeMap;
 
-/// The name of the ledger with the jobs that a mirror's source has finished. No worker can use it, so a rehearsal on the
-/// standby finishes none. The queue's owner takes it over after the promotion. It needs `Feature::FinishedJobs`.
+/// The name of the ledger with the jobs that a mirror's source has finished. No worker can use it, so a
+/// rehearsal on the standby finishes none. The queue's owner takes it over after the promotion. It needs
+/// `Feature::FinishedJobs`.
 pub const MIRRORED_LEDGER: &str = "";
 
 /// All share groups of a partition, by name.
@@ -65,7 +66,8 @@ impl Shares {
             .map(|(_, ledger)| ledger)
     }
 
-    /// The offsets from `start` on that a queue's owner has acknowledged, and that the [`MIRRORED_LEDGER`] lacks.
+    /// The offsets from `start` on that a queue's owner has acknowledged, and that the [`MIRRORED_LEDGER`]
+    /// lacks.
     pub fn count_unmirrored(&self, start: Offset) -> u64 {
         let start = start.max(self.mirrored().map_or(start, Ledger::start));
         let owners = self.iter().map(|(_, ledger)| ledger).filter(|ledger| ledger.deletes_acknowledged());

@@ -1,5 +1,5 @@
-//! A tiered partition's replicated state, and the formats of its objects. The state has a fixed size: it names one
-//! manifest in the store, which lists the objects. `FORMAT-objects.md` has the layouts.
+//! A tiered partition's replicated state, and the formats of its objects. The state has a fixed size: it
+//! names one manifest in the store, which lists the objects. `FORMAT-objects.md` has the layouts.
 
 mod claim;
 mod documents;
@@ -83,7 +83,8 @@ pub struct TieredState {
     pub local_start: Offset,
     /// No later manifest lists an object with this or a lower stamp, unless `manifest` does.
     pub stamp: Stamp,
-    /// The publisher's metadata version. A leader with older metadata must not conclude that tiering was turned off.
+    /// The publisher's metadata version. A leader with older metadata must not conclude that tiering was
+    /// turned off.
     pub metadata_version: u64,
     /// `None` after tiering was turned off.
     pub manifest: Option<ManifestSummary>,

@@ -1,9 +1,9 @@
-//! The state machine of the transaction coordinator (KIP-98, KIP-890): each transactional id with its producer,
-//! its ongoing transaction, and its decided transactions whose markers may be missing.
+//! The state machine of the transaction coordinator (KIP-98, KIP-890): each transactional id with its
+//! producer, its ongoing transaction, and its decided transactions whose markers may be missing.
 //!
-//! It shares the offsets Raft group, so a decision and its offsets are one log entry. Requests are validated when
-//! they are applied, so there are no pending states, and a deposed coordinator rejects nothing. A decided
-//! transaction does not block the next one: only its partitions wait for their markers.
+//! It shares the offsets Raft group, so a decision and its offsets are one log entry. Requests are validated
+//! when they are applied, so there are no pending states, and a deposed coordinator rejects nothing. A
+//! decided transaction does not block the next one: only its partitions wait for their markers.
 
 mod apply;
 mod command;

@@ -73,7 +73,8 @@ impl<B: IoBackend> Access<B> {
         self.session.borrow().as_ref().map_or(ANONYMOUS, |session| session.principals()).to_owned()
     }
 
-    /// A number that changes with the users, ACLs, quotas and mode, and with a login, which may bring other groups.
+    /// A number that changes with the users, ACLs, quotas and mode, and with a login, which may bring other
+    /// groups.
     pub fn version(&self) -> u64 {
         self.with_session(|session, tables| tables.version() + session.logins).unwrap_or(0)
     }
@@ -87,8 +88,8 @@ impl<B: IoBackend> Access<B> {
         }
     }
 
-    /// Checks that the connection may be used. Call it before each request that is not part of the login, and before
-    /// pushing records.
+    /// Checks that the connection may be used. Call it before each request that is not part of the login, and
+    /// before pushing records.
     ///
     /// # Errors
     /// `AuthenticationFailed`, after which the connection must be closed.
@@ -107,7 +108,8 @@ impl<B: IoBackend> Access<B> {
     }
 
     /// Checks whether the connection may stay open, even if it sends no request. Call it periodically. An
-    /// expired session is not closed here: Kafka clients re-authenticate only when they send their next request.
+    /// expired session is not closed here: Kafka clients re-authenticate only when they send their next
+    /// request.
     ///
     /// # Errors
     /// `AuthenticationFailed`, `Timeout` or `Busy`, after which the connection must be closed.
@@ -127,7 +129,8 @@ impl<B: IoBackend> Access<B> {
                     if is_past_login && !session.is_in_use =>
                 {
                     let message = format!(
-                        "this node requires a login within {login_timeout:?}; reconnect, or raise limits.handshake_ms_max"
+                        "this node requires a login within {login_timeout:?}; reconnect, or raise \
+                         limits.handshake_ms_max"
                     );
                     return Err(Error::new(Code::Timeout, message));
                 }
@@ -152,7 +155,8 @@ impl<B: IoBackend> Access<B> {
         let mut session = self.session.borrow_mut();
         let session = session.as_mut()?;
         Some(self.shard.with_view(|view| match self.shard.controller() {
-            // A node that starts without a quorum publishes no metadata, but an admin must log in to recover it.
+            // A node that starts without a quorum publishes no metadata, but an admin must log in to recover
+            // it.
             Some(controller) if view.identity().is_none() => decide(session, controller.view().security()),
             _ => decide(session, view.security()),
         }))

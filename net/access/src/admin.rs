@@ -15,7 +15,8 @@ impl<B: IoBackend> Access<B> {
     /// Commits a change that the caller has authorized, audits it, and waits until this core has applied it.
     ///
     /// # Errors
-    /// The change needs a super user or would lock the client out, or the controller rejects it or is unreachable.
+    /// The change needs a super user or would lock the client out, or the controller rejects it or is
+    /// unreachable.
     pub async fn change_security(
         &self,
         router: &Rc<Router<B>>,
@@ -30,28 +31,33 @@ impl<B: IoBackend> Access<B> {
         Ok(changed)
     }
 
-    /// Keeps the right to alter the cluster from being a way to become a super user, and a super user from enforcing
-    /// over a connection that would then be closed.
+    /// Keeps the right to alter the cluster from being a way to become a super user, and a super user from
+    /// enforcing over a connection that would then be closed.
     fn check_privileged_change(&self, change: &SecurityChange) -> Result<()> {
         let is_super_user = self.is_super_user();
         let check = self.with_session(|session, tables| {
             let is_privileged = match change {
-                SecurityChange::Init { .. } | SecurityChange::SetMode(_) | SecurityChange::SetSuperUser { .. } => true,
+                SecurityChange::Init { .. }
+                | SecurityChange::SetMode(_)
+                | SecurityChange::SetSuperUser { .. } => true,
                 SecurityChange::AlterUser { name, .. } | SecurityChange::DeleteUser { name } => {
                     tables.is_super_user(&principal_of(name))
                 }
-                SecurityChange::CreateAcls(_) | SecurityChange::DeleteAcls(_) | SecurityChange::AlterQuota { .. } => false,
+                SecurityChange::CreateAcls(_)
+                | SecurityChange::DeleteAcls(_)
+                | SecurityChange::AlterQuota { .. } => false,
             };
             if is_privileged && !is_super_user {
                 session.audit_denial(Operation::All, Resource::Cluster, self.now());
-                let message = "only a super user may change super users or the security mode; use the admin's credentials";
+                let message = "only a super user may change super users or the security mode; use the \
+                    admin's credentials";
                 return Err(Error::new(Code::ClusterAuthorizationFailed, message));
             }
             match (change, session.missing_requirement()) {
                 (SecurityChange::SetMode(SecurityMode::Enforce), Some(refusal)) => {
                     let message = format!(
-                        "failed to enforce security: this client {refusal}, so it would be locked out; use the admin's \
-                         client settings"
+                        "failed to enforce security: this client {refusal}, so it would be locked out; use \
+                         the admin's client settings"
                     );
                     Err(Error::new(Code::InvalidRequest, message))
                 }
@@ -103,7 +109,8 @@ fn audit_events(change: &SecurityChange) -> Vec<(&'static str, String)> {
 fn describe_acl(acl: &Acl) -> String {
     let Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
     format!(
-        "{permission} {operation} on {pattern_type} {resource_type} {resource_name} for {principal} from {host}"
+        "{permission} {operation} on {pattern_type} {resource_type} {resource_name} for {principal} from \
+         {host}"
     )
 }
 

@@ -1,6 +1,6 @@
-//! The audit log: logins, denials and administrative changes, as `info` events of this module. Each class has its own rate
-//! limit, so that a flood of denials cannot hide a change. Client-supplied text goes into fields, which the log
-//! formatter escapes.
+//! The audit log: logins, denials and administrative changes, as `info` events of this module. Each class has
+//! its own rate limit, so that a flood of denials cannot hide a change. Client-supplied text goes into
+//! fields, which the log formatter escapes.
 
 use crate::node::NodeSecurity;
 use crate::resource::Resource;

@@ -1,4 +1,5 @@
-//! ACL checks. Produce and fetch use a cache of verdicts, so their cost does not depend on the number of ACLs.
+//! ACL checks. Produce and fetch use a cache of verdicts, so their cost does not depend on the number of
+//! ACLs.
 
 use crate::access::Access;
 use crate::observed::Refusal;
@@ -18,7 +19,8 @@ const VERDICTS_MAX: usize = 1024;
 pub(crate) type Verdicts = BTreeSet<(TopicId, Operation)>;
 
 impl Session {
-    /// Whether the ACLs allow an operation, whatever the mode. They apply only to clients that their listener accepts.
+    /// Whether the ACLs allow an operation, whatever the mode. They apply only to clients that their listener
+    /// accepts.
     fn has_right(&self, tables: &SecurityTables, operation: Operation, resource: Resource<'_>) -> bool {
         let resource_type = resource.resource_type();
         let name = resource.name();
@@ -79,8 +81,8 @@ impl<B: IoBackend> Access<B> {
     /// Like [`Access::authorize_topic`], for the topic of a partition.
     ///
     /// # Errors
-    /// `TopicAuthorizationFailed`. While enforcing, also `NotReady` for a Raft group that this core does not know yet,
-    /// and `UnknownTopic` for one that is deleted or is no partition.
+    /// `TopicAuthorizationFailed`. While enforcing, also `NotReady` for a Raft group that this core does not
+    /// know yet, and `UnknownTopic` for one that is deleted or is no partition.
     #[inline]
     pub fn authorize_partition(&self, operation: Operation, raft_group: RaftGroupId) -> Result<()> {
         if !self.is_enabled() {
@@ -102,8 +104,9 @@ impl<B: IoBackend> Access<B> {
         self.mode().is_some_and(|mode| mode != SecurityMode::Enforce) || self.is_granted(operation, resource)
     }
 
-    /// Whether the ACLs grant an operation, for the first of two alternative rights. Unlike [`Access::allows`] it can
-    /// be false in observe mode, so that the check of the second right lists the client.
+    /// Whether the ACLs grant an operation, for the first of two alternative rights. Unlike
+    /// [`Access::allows`] it can be false in observe mode, so that the check of the second right lists the
+    /// client.
     pub fn is_granted(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let is_granted = self.with_session(|session, tables| session.has_right(tables, operation, resource));
         is_granted.unwrap_or(!self.has_migrated.get())
@@ -141,8 +144,8 @@ impl<B: IoBackend> Access<B> {
         self.with_session(|session, tables| session.is_super_user(tables)).unwrap_or(false)
     }
 
-    /// Checks an operation on users, ACLs, quotas or the mode. It needs its right on the cluster in every mode, or
-    /// any client could prepare its own access before the cluster enforces.
+    /// Checks an operation on users, ACLs, quotas or the mode. It needs its right on the cluster in every
+    /// mode, or any client could prepare its own access before the cluster enforces.
     ///
     /// # Errors
     /// `ClusterAuthorizationFailed`, or `SecurityDisabled` on a node without security.
@@ -234,7 +237,8 @@ impl<B: IoBackend> Access<B> {
         })
     }
 
-    /// Whether the mode permits an operation, given whether the client has the right to it. Records a missing right.
+    /// Whether the mode permits an operation, given whether the client has the right to it. Records a missing
+    /// right.
     fn apply_mode(
         &self,
         session: &mut Session,

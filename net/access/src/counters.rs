@@ -1,4 +1,5 @@
-//! The node's counters of security events, for metrics. Requests that are allowed and not throttled touch none.
+//! The node's counters of security events, for metrics. Requests that are allowed and not throttled touch
+//! none.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,9 +1,9 @@
 //! Access control for the client connections of both protocols: logins, ACL checks, quotas and the audit log.
 //!
-//! A node that runs with `--security` has one [`NodeSecurity`]. Each connection has a [`Session`], which migrates
-//! with it, and uses it through an [`Access`]. Every decision is made on the connection's core from that core's
-//! copy of the metadata, so it needs no quorum and takes no lock. Nodes trust each other, so a request is checked
-//! only where the client is connected.
+//! A node that runs with `--security` has one [`NodeSecurity`]. Each connection has a [`Session`], which
+//! migrates with it, and uses it through an [`Access`]. Every decision is made on the connection's core from
+//! that core's copy of the metadata, so it needs no quorum and takes no lock. Nodes trust each other, so a
+//! request is checked only where the client is connected.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! SASL logins and re-authentication (KIP-368) for both protocols. The mechanisms themselves are in `flumen-sasl`.
+//! SASL logins and re-authentication (KIP-368) for both protocols. The mechanisms themselves are in
+//! `flumen-sasl`.
 
 mod backoff;
 mod catch_up;
@@ -88,8 +89,8 @@ pub(crate) struct LoginState {
     exchange: Option<(Mechanism, Expected)>,
     /// The mechanism of the first successful login.
     mechanism: Option<Mechanism>,
-    /// The user of the login in progress, for the audit log. It is set only for a user that exists, because an unknown
-    /// name may be a misplaced password.
+    /// The user of the login in progress, for the audit log. It is set only for a user that exists, because
+    /// an unknown name may be a misplaced password.
     user: Option<String>,
     reauthenticated: Option<Mono>,
     has_failed: bool,
@@ -149,7 +150,8 @@ impl<B: IoBackend> Access<B> {
         self.session.borrow().as_ref()?.login.exchange.as_ref().map(|(mechanism, _)| *mechanism)
     }
 
-    /// Starts a login or a re-authentication. The connection keeps its current identity until that is complete.
+    /// Starts a login or a re-authentication. The connection keeps its current identity until that is
+    /// complete.
     ///
     /// # Errors
     /// `SecurityDisabled`, or `AuthenticationFailed`, after which the connection must be closed.
@@ -180,7 +182,8 @@ impl<B: IoBackend> Access<B> {
     /// Handles the client's next SASL message. A refusal is delayed, audited and counted.
     ///
     /// # Errors
-    /// `AuthenticationFailed`, or a retriable code if the node cannot check the login now. The connection must be closed.
+    /// `AuthenticationFailed`, or a retriable code if the node cannot check the login now. The connection
+    /// must be closed.
     pub async fn login_step(&self, router: &Rc<Router<B>>, message: &[u8]) -> Result<LoginStep> {
         let (exchange, reauthenticated) =
             self.with_login(|session, _| (session.login.exchange.take(), session.login.reauthenticated))?;
@@ -226,7 +229,8 @@ impl<B: IoBackend> Access<B> {
         }
     }
 
-    /// Checks that the session has not expired, for a protocol whose clients re-authenticate even when they are idle.
+    /// Checks that the session has not expired, for a protocol whose clients re-authenticate even when they
+    /// are idle.
     ///
     /// # Errors
     /// `AuthenticationFailed`, after which the connection must be closed.
@@ -234,7 +238,8 @@ impl<B: IoBackend> Access<B> {
         self.session.borrow().as_ref().map_or(Ok(()), |session| session.check_expiry(|| self.now()))
     }
 
-    /// Audits the error that closes the connection, if it comes from a login or a session check. Returns whether it does.
+    /// Audits the error that closes the connection, if it comes from a login or a session check. Returns
+    /// whether it does.
     pub fn audit_closing(&self, error: &Error) -> bool {
         let is_audited = matches!(error.code, Code::AuthenticationFailed | Code::Busy | Code::NotReady)
             || (error.code == Code::Timeout && self.needs_login());
@@ -288,7 +293,8 @@ impl<B: IoBackend> Access<B> {
 
     fn with_login<T>(&self, step: impl FnOnce(&mut Session, &SecurityTables) -> T) -> Result<T> {
         self.with_session(step).ok_or_else(|| {
-            let message = "this node runs without --security; connect without credentials, or see `flumen security init`";
+            let message = "this node runs without --security; connect without credentials, or see `flumen \
+                security init`";
             Error::new(Code::SecurityDisabled, message)
         })
     }

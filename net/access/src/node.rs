@@ -34,8 +34,8 @@ pub struct NodeSecurity {
 }
 
 impl NodeSecurity {
-    /// `tls` is `None` only in simulation, whose traces must not depend on random keys. Plaintext connections then
-    /// count as encrypted.
+    /// `tls` is `None` only in simulation, whose traces must not depend on random keys. Plaintext connections
+    /// then count as encrypted.
     pub fn new(tls: Option<Arc<NodeTls>>, login: LoginConfig) -> NodeSecurity {
         NodeSecurity {
             tls,
@@ -76,7 +76,8 @@ impl NodeSecurity {
         }
     }
 
-    /// The principal of a client that logs in with its certificate. A certificate that names no user is audited.
+    /// The principal of a client that logs in with its certificate. A certificate that names no user is
+    /// audited.
     pub fn certificate_principal(
         &self,
         certificate: &ClientCertificate,

@@ -157,7 +157,8 @@ impl Session {
     /// Lists this connection as one that enforcing would refuse.
     pub(crate) fn observe(&mut self, refusal: Refusal, now: Mono) {
         if !self.observations.iter().any(|observation| observation.key.refusal == refusal) {
-            // The oldest reason may have been resolved by a new ACL, so the newest must not be the one left out.
+            // The oldest reason may have been resolved by a new ACL, so the newest must not be the one left
+            // out.
             if self.observations.len() >= REASONS_PER_CONNECTION_MAX {
                 self.observations.remove(0);
             }

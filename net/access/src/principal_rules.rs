@@ -1,4 +1,5 @@
-//! The rules that turn a certificate's name into a user name, in the syntax of Kafka's `ssl.principal.mapping.rules`.
+//! The rules that turn a certificate's name into a user name, in the syntax of Kafka's
+//! `ssl.principal.mapping.rules`.
 
 use crate::substitution::{Substitution, anchored};
 use regex::bytes::Regex;
@@ -7,7 +8,8 @@ use std::str::FromStr;
 
 const DEFAULT: &str = "DEFAULT";
 
-/// A list of `RULE:pattern/replacement/[LU]` and `DEFAULT`. The first rule whose pattern matches the whole name applies.
+/// A list of `RULE:pattern/replacement/[LU]` and `DEFAULT`. The first rule whose pattern matches the whole
+/// name applies.
 #[derive(Clone, Debug)]
 pub struct PrincipalRules {
     text: String,

@@ -1,5 +1,6 @@
-//! Byte rate quotas. The connections of one client may be on any core, so each quota has one atomic value per node:
-//! the time until which the bytes so far use up its rate. A client is throttled while that time is in the future.
+//! Byte rate quotas. The connections of one client may be on any core, so each quota has one atomic value per
+//! node: the time until which the bytes so far use up its rate. A client is throttled while that time is in
+//! the future.
 
 use crate::access::Access;
 use flumen_engine::security::SecurityTables;
@@ -33,7 +34,8 @@ struct Bucket {
     used_until: AtomicU64,
 }
 
-/// A fixed hash table of buckets. A bucket that has refilled holds no information, so any quota may take it over.
+/// A fixed hash table of buckets. A bucket that has refilled holds no information, so any quota may take it
+/// over.
 pub struct QuotaBuckets(Box<[Bucket]>);
 
 impl Default for QuotaBuckets {
@@ -96,8 +98,8 @@ impl ClientQuotas {
         let client_id = self.client_id.borrow();
         let (entity, bytes_per_second) = tables.quota(kind, user, &client_id)?;
         let sharers = (entity.user.as_ref().map(|_| user), entity.client_id.as_ref().map(|_| &*client_id));
-        // The secret keeps a client from choosing an id that collides with another's. With the rate in the key, a
-        // changed quota applies at once.
+        // The secret keeps a client from choosing an id that collides with another's. With the rate in the
+        // key, a changed quota applies at once.
         let mut hasher = DefaultHasher::new();
         (tables.secret(), kind, sharers, bytes_per_second).hash(&mut hasher);
         Some(Quota { key: hasher.finish(), bytes_per_second })

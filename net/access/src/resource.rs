@@ -55,8 +55,8 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// The error for a denied operation. It does not name the resource: a client that addressed a topic by its id
-    /// must not learn the name, and one request may be denied for thousands of resources.
+    /// The error for a denied operation. It does not name the resource: a client that addressed a topic by
+    /// its id must not learn the name, and one request may be denied for thousands of resources.
     pub fn denied(self, operation: Operation) -> Error {
         let (code, object) = match self {
             Resource::Topic(_) => (Code::TopicAuthorizationFailed, "this topic"),

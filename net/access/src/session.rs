@@ -36,7 +36,8 @@ pub(crate) enum Proof {
     Kerberos { may_be_super_user: bool },
     /// The token in the node's data directory.
     LocalToken,
-    /// The token with which the nodes of a cluster read each other's status. It allows only Describe on the cluster.
+    /// The token with which the nodes of a cluster read each other's status. It allows only Describe on the
+    /// cluster.
     ProbeToken,
 }
 
@@ -70,7 +71,8 @@ pub struct Session {
     pub(crate) cache: Cache,
     /// When this connection last wrote a denial to the audit log.
     pub(crate) denial_logged: Option<Mono>,
-    /// The reasons for which enforcing would refuse this connection. Holding them marks the client as connected.
+    /// The reasons for which enforcing would refuse this connection. Holding them marks the client as
+    /// connected.
     pub(crate) observations: Vec<Observation>,
 }
 
@@ -83,7 +85,8 @@ pub(crate) struct Cache {
 }
 
 impl Session {
-    /// The session of a new connection. If its certificate names no user, the client can still log in with SASL.
+    /// The session of a new connection. If its certificate names no user, the client can still log in with
+    /// SASL.
     pub fn open(
         node: &Arc<NodeSecurity>,
         kafka_listener: Option<usize>,
@@ -275,8 +278,8 @@ fn session_expired() -> Error {
 pub(crate) fn not_admitted(refusal: &Refusal) -> Error {
     let message = match refusal {
         Refusal::Plaintext => {
-            "this node requires TLS and a login; use the client settings that `flumen security init` or `flumen \
-             user add` wrote"
+            "this node requires TLS and a login; use the client settings that `flumen security init` or \
+             `flumen user add` wrote"
         }
         _ => "this node requires a login; configure SASL or a client certificate, as the listener requires",
     };

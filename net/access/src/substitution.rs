@@ -24,7 +24,8 @@ impl Substitution {
         Ok(Substitution { replacement: parse_replacement(replacement, &pattern)?, pattern, is_global })
     }
 
-    /// As Java's `replaceFirst`, or as its `replaceAll`, which also replaces an empty match right after another match.
+    /// As Java's `replaceFirst`, or as its `replaceAll`, which also replaces an empty match right after
+    /// another match.
     pub(crate) fn apply(&self, name: &str) -> Option<String> {
         let name = name.as_bytes();
         let mut user = Vec::new();

@@ -21,8 +21,8 @@ pub fn hint(error: &Error) -> Option<&'static str> {
     let is_anonymous = SECURITY.get().is_some_and(|security| !security.is_enabled());
     let needs_login = matches!(error.code, Code::Tls | Code::AuthenticationFailed) || is_denied(error);
     (is_anonymous && needs_login).then_some(
-        "hint: pass --credentials FOLDER, or set FLUMEN_CREDENTIALS; `flumen security init` writes the folder \
-         `admin`, and `flumen user add` one for each user",
+        "hint: pass --credentials FOLDER, or set FLUMEN_CREDENTIALS; `flumen security init` writes the \
+         folder `admin`, and `flumen user add` one for each user",
     )
 }
 

@@ -1,5 +1,6 @@
-//! Escaping of control characters. Clients choose group names, client ids and the like, so such text must not be able to drive
-//! an operator's terminal or forge a log line. The escapes are JSON's, so escaped JSON keeps its value.
+//! Escaping of control characters. Clients choose group names, client ids and the like, so such text must not
+//! be able to drive an operator's terminal or forge a log line. The escapes are JSON's, so escaped JSON keeps
+//! its value.
 
 use std::borrow::Cow;
 

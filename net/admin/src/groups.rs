@@ -23,7 +23,8 @@ pub struct GroupSummary {
     pub members: usize,
     pub readers: u32,
     pub lag_records: u64,
-    /// False if a partition is unavailable or has an unknown gap, or if the group has no offset and no assignment.
+    /// False if a partition is unavailable or has an unknown gap, or if the group has no offset and no
+    /// assignment.
     pub lag_known: bool,
     /// Partitions that the lag leaves out.
     pub partitions_unavailable: usize,

@@ -1,5 +1,5 @@
-//! The health check behind `flumen cluster check`, `/clusterz` and `/restartz`. It fails safe: a node that cannot be reached
-//! counts as down.
+//! The health check behind `flumen cluster check`, `/clusterz` and `/restartz`. It fails safe: a node that
+//! cannot be reached counts as down.
 
 pub mod hardware;
 pub mod limits;
@@ -57,8 +57,8 @@ impl Verdict {
     }
 }
 
-/// Runs a check through the node at a native address. Blocks until every node has responded or timed out. A public
-/// verdict is for a client without a login.
+/// Runs a check through the node at a native address. Blocks until every node has responded or timed out. A
+/// public verdict is for a client without a login.
 pub fn check(address: &str, check_kind: Check, connect: &Connect<'_>, is_public: bool) -> Result<Verdict> {
     let local = snapshot::poll(address, connect)?;
     let cluster = Cluster::gather(&local, connect).unwrap_or_else(|| standalone_node(local));
@@ -222,8 +222,11 @@ impl Node {
                     _ => format!("refuses this login at {address}, so its state is unknown: {error}"),
                 },
                 Some(address) if !self.offline => format!("does not respond at {address}"),
-                _ => "is offline: start it, or remove it with `flumen cluster remove`; if it runs, check its link \
-                      to the controller".to_owned(),
+                _ => {
+                    "is offline: start it, or remove it with `flumen cluster remove`; if it runs, check its \
+                    link to the controller"
+                        .to_owned()
+                }
             }];
         }
         let view = view(&self.shards);
@@ -235,12 +238,14 @@ impl Node {
         };
         let problems = [
             (total(&self.shards, "/cluster/diverged") > 0).then(|| {
-                "may have the only copy of acknowledged records, which their leaders lack: keep its directory, and see \
-                 \"An old copy of a node\" in docs/operate.md".to_owned()
+                "may have the only copy of acknowledged records, which their leaders lack: keep its \
+                 directory, and see \"An old copy of a node\" in docs/operate.md"
+                    .to_owned()
             }),
             (self.shards[0]["refuses_all_addresses"] == true).then(|| {
                 "refuses every client address: run `flumen config unset max.connections.per.ip`, with --node \
-                 if the limit is this node's own".to_owned()
+                 if the limit is this node's own"
+                    .to_owned()
             }),
             is_isolated.then(|| "is running, but has no contact with the controller".to_owned()),
             (self.out_of_sync > 0)

@@ -81,7 +81,8 @@ pub struct Cancellation {
 }
 
 impl Cancellation {
-    /// Cancels the jobs of one partition, the last ones first. Otherwise a key's later job could start in between.
+    /// Cancels the jobs of one partition, the last ones first. Otherwise a key's later job could start in
+    /// between.
     pub fn add(&mut self, client: &mut NodeClient, scan: ScanJobsRequest) -> Result<()> {
         client.require(FEATURE_JOB_SCANS)?;
         let scan = ScanJobsRequest { includes_ready: true, cancels: true, ..scan };

@@ -1,6 +1,8 @@
-//! JSON keys that have two names. Scripts rely on the released key, so both are printed with the same value, the released one first.
+//! JSON keys that have two names. Scripts rely on the released key, so both are printed with the same value,
+//! the released one first.
 //!
-//! A field opts in with `#[serde(flatten, serialize_with = "json_keys::NAME")]`, where `NAME` is the documented key.
+//! A field opts in with `#[serde(flatten, serialize_with = "json_keys::NAME")]`, where `NAME` is the
+//! documented key.
 
 use serde::{Serialize, Serializer};
 
@@ -38,7 +40,8 @@ keys! {
     unavailable_if_node_fails was stop_with,
 }
 
-/// Adds the documented keys to a shard's status. Nodes report the released keys, which every version of the command line reads.
+/// Adds the documented keys to a shard's status. Nodes report the released keys, which every version of the
+/// command line reads.
 pub fn add_to_shard_status(status: &mut serde_json::Value) {
     for (key, released) in [
         ("journal_bypass_bytes", "written_once_bytes"),

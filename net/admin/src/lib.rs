@@ -1,5 +1,5 @@
-//! What the subcommands and the web console share: the admin client, and the health checks and summaries that it reads
-//! from a cluster.
+//! What the subcommands and the web console share: the admin client, and the health checks and summaries that
+//! it reads from a cluster.
 #![forbid(unsafe_code)]
 #![allow(missing_docs, reason = "most public fields are JSON keys, which docs/json.md describes")]
 

@@ -1,5 +1,5 @@
-//! The source of `flumen top`, `flumen client list` and the web console. It reads the status and the activity of every
-//! shard of every node, over native connections that it keeps open.
+//! The source of `flumen top`, `flumen client list` and the web console. It reads the status and the activity
+//! of every shard of every node, over native connections that it keeps open.
 
 mod overview;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! A small blocking client for admin requests. It keeps one connection per shard as needed, routes each
-//! request to the owning shard, and retries during a start or an election. It is for subcommands that send a few
-//! requests and exit, not for producing or consuming.
+//! request to the owning shard, and retries during a start or an election. It is for subcommands that send a
+//! few requests and exit, not for producing or consuming.
 
 pub use flumen_io::system_time as now;
 
@@ -295,7 +295,8 @@ impl NodeClient {
         Ok(all)
     }
 
-    /// Repeats a request while a partition in its response may be in an election. It returns the last response.
+    /// Repeats a request while a partition in its response may be in an election. It returns the last
+    /// response.
     pub fn through_election<T>(
         &mut self,
         mut call: impl FnMut(&mut NodeClient) -> Result<T>,
@@ -331,7 +332,8 @@ impl NodeClient {
         let partition = NodeClient::partition(topic, number)?;
         with_retries(self.retry_timeout, || {
             let state = self.describe([partition])?.remove(&partition.group);
-            // A leader that lags behind a topic's creation also reports `UnknownTopic`, so the metadata decides.
+            // A leader that lags behind a topic's creation also reports `UnknownTopic`, so the metadata
+            // decides.
             if state.as_ref().and_then(|state| state.error).is_some_and(|code| code.kind() == Kind::Invalid)
                 && self.topic(&topic.name)?.id != topic.id
             {

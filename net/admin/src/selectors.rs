@@ -1,4 +1,5 @@
-//! Positions in a partition and patterns of topic names, as an operator types them. A time without a zone is local time.
+//! Positions in a partition and patterns of topic names, as an operator types them. A time without a zone is
+//! local time.
 
 use flumen_model::{Code, Error, Offset, UnixMillis, units};
 use jiff::civil::Date;
@@ -139,7 +140,8 @@ fn parse_date_time(text: &str, now: &Zoned) -> Option<Timestamp> {
     })
 }
 
-/// Splits off `UTC`, an offset such as `+09:00`, or a name in brackets. The parsers of civil times would ignore those.
+/// Splits off `UTC`, an offset such as `+09:00`, or a name in brackets. The parsers of civil times would
+/// ignore those.
 fn split_zone<'a>(text: &'a str, default: &TimeZone) -> Option<(&'a str, TimeZone)> {
     if let Some((bare, name)) = text.strip_suffix(']').and_then(|text| text.split_once('[')) {
         return split_zone(bare, &DateTimeParser::new().parse_time_zone(name).ok()?);

@@ -50,8 +50,8 @@ use user::UserCommand;
     name = "flumen",
     version = env!("FLUMEN_VERSION"),
     about = "A durable log in one binary.",
-    long_about = "A durable, partitioned log that speaks the Kafka protocol. It runs on one node or replicated \
-         across several, and acknowledges records only after they are on disk.",
+    long_about = "A durable, partitioned log that speaks the Kafka protocol. It runs on one node or \
+        replicated across several, and acknowledges records only after they are on disk.",
     after_help = "Start with `flumen quickstart`. `flumen COMMAND --help` shows examples.",
     after_long_help = exit::help(),
     arg_required_else_help = true,
@@ -165,7 +165,8 @@ pub enum Command {
     // The benchmark's own --json and --server would shadow the global flags. So `parse` rewrites
     // `--json FILE` to --json-file, and `commands::bench` passes on the global --server.
     #[command(
-        mut_arg("json", |arg| arg.long(JSON_FILE_FLAG).help("Write the report as JSON to this file; `--json FILE` is the same")),
+        mut_arg("json", |arg| arg.long(JSON_FILE_FLAG).help("Write the report as JSON to this file; `--json \
+            FILE` is the same")),
         mut_arg("server", |arg| arg.long("load").hide(true))
     )]
     Bench(BenchArgs),
@@ -201,7 +202,8 @@ enum RecordCommand {
     Consume(ConsumeArgs),
 }
 
-/// Parses a valid `produce` or `consume`. Defining all other subcommands would take longer than sending a record.
+/// Parses a valid `produce` or `consume`. Defining all other subcommands would take longer than sending a
+/// record.
 fn parse_record_command(args: &[OsString]) -> Option<Cli> {
     let CommandLine { node, credentials, json, command } = CommandLine::try_parse_from(args).ok()?;
     let command = match command {

@@ -1,5 +1,5 @@
-//! The subcommands that administer a cluster. Each turns its arguments into requests, and prints the result as text
-//! or JSON. None makes decisions about records.
+//! The subcommands that administer a cluster. Each turns its arguments into requests, and prints the result
+//! as text or JSON. None makes decisions about records.
 
 mod acl;
 mod admin_operations;

@@ -1,6 +1,6 @@
 //! The command line: the arguments of all subcommands, their output and exit codes, and the subcommands that
-//! administer a cluster. A release build does not optimize this crate, so code that runs for each record belongs
-//! in the `flumen` crate.
+//! administer a cluster. A release build does not optimize this crate, so code that runs for each record
+//! belongs in the `flumen` crate.
 #![forbid(unsafe_code)]
 
 #[allow(missing_docs, reason = "clap turns doc comments into help texts")]

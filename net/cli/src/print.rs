@@ -65,8 +65,8 @@ pub fn output_error() -> Option<&'static io::Error> {
     OUTPUT_ERROR.get()
 }
 
-/// Picks the wording of a header, cell or result line: the documented one on a terminal, and otherwise the one of release 0.1.0,
-/// which scripts match on.
+/// Picks the wording of a header, cell or result line: the documented one on a terminal, and otherwise the
+/// one of release 0.1.0, which scripts match on.
 pub fn label<T>(terminal: T, piped: T) -> T {
     if io::stdout().is_terminal() { terminal } else { piped }
 }

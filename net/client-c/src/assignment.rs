@@ -10,9 +10,11 @@ use std::ffi::{CString, c_char, c_int};
 
 /// The subscriber reads the partition from now on.
 pub const FLUMEN_EVENT_ASSIGNED: c_int = 1;
-/// The consumer group takes the partition back. No more records follow, and a commit is possible for ten seconds.
+/// The consumer group takes the partition back. No more records follow, and a commit is possible for ten
+/// seconds.
 pub const FLUMEN_EVENT_REVOKED: c_int = 2;
-/// The partition is gone without that commit, or without a revocation. Its uncommitted records are read again.
+/// The partition is gone without that commit, or without a revocation. Its uncommitted records are read
+/// again.
 pub const FLUMEN_EVENT_LOST: c_int = 3;
 /// Records were deleted before they were read. Compaction does not count.
 pub const FLUMEN_EVENT_GAP: c_int = 4;
@@ -100,8 +102,8 @@ impl AssignmentOutput {
     }
 }
 
-/// Returns FLUMEN_OK once every partition has its position, so that no later record is missed; or FLUMEN_AGAIN.
-/// A member needs at least one partition. An error is one that a poll would have returned.
+/// Returns FLUMEN_OK once every partition has its position, so that no later record is missed; or
+/// FLUMEN_AGAIN. A member needs at least one partition. An error is one that a poll would have returned.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn flumen_subscriber_wait_ready(
     subscriber: *mut flumen_subscriber,
@@ -132,8 +134,8 @@ pub unsafe extern "C" fn flumen_subscriber_position(
     }
 }
 
-/// Asks the leader of any partition for its last stable offset: the position of a subscriber that has caught up.
-/// After FLUMEN_AGAIN, the next call for the partition continues the same request.
+/// Asks the leader of any partition for its last stable offset: the position of a subscriber that has caught
+/// up. After FLUMEN_AGAIN, the next call for the partition continues the same request.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn flumen_subscriber_end_offset(
     subscriber: *mut flumen_subscriber,

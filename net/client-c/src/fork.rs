@@ -16,7 +16,8 @@ extern "C" fn count() {
     GENERATION.fetch_add(1, Ordering::Relaxed);
 }
 
-/// Starts to count. Two threads may both register the handler, whereas a lock could be inherited while it is held.
+/// Starts to count. Two threads may both register the handler, whereas a lock could be inherited while it is
+/// held.
 pub(crate) fn watch() {
     // SAFETY: the handler is async-signal-safe.
     if !IS_COUNTING.load(Ordering::Acquire) && unsafe { pthread_atfork(None, None, Some(count)) } == 0 {

@@ -1,9 +1,11 @@
-//! The C library: the non-blocking client behind a stable ABI. `include/flumen.h` is generated from these sources.
+//! The C library: the non-blocking client behind a stable ABI. `include/flumen.h` is generated from these
+//! sources.
 //!
 //! Released functions, constants and struct layouts never change; `tests/abi.h` records them.
 //!
 //! # Safety
-//! All functions share one contract: a pointer is null or valid for the call, and a handle is not used after it is freed.
+//! All functions share one contract: a pointer is null or valid for the call, and a handle is not used after
+//! it is freed.
 #![allow(non_camel_case_types, reason = "these are the names in the header")]
 #![allow(clippy::missing_safety_doc, reason = "the crate states the one contract")]
 

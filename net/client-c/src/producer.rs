@@ -125,8 +125,9 @@ pub unsafe extern "C" fn flumen_producer_send(
     }
 }
 
-/// Like flumen_producer_send, but appends the records, all or none, only if the partition ends at expected_offset.
-/// If their delivery fails, so do all later sends to the partition, until flumen_producer_resume.
+/// Like flumen_producer_send, but appends the records, all or none, only if the partition ends at
+/// expected_offset. If their delivery fails, so do all later sends to the partition, until
+/// flumen_producer_resume.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn flumen_producer_send_at(
     producer: *mut flumen_producer,
@@ -186,7 +187,8 @@ pub unsafe extern "C" fn flumen_producer_poll(
     }
 }
 
-/// Sends all buffered records. FLUMEN_OK means that all deliveries are ready to be polled, not that they succeeded.
+/// Sends all buffered records. FLUMEN_OK means that all deliveries are ready to be polled, not that they
+/// succeeded.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn flumen_producer_flush(producer: *mut flumen_producer, timeout_ms: c_int) -> c_int {
     // SAFETY: the header's contract.

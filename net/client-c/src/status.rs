@@ -9,7 +9,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub const FLUMEN_OK: c_int = 0;
 /// Not yet: there is no result, or a producer's buffer is full. Poll, and call again.
 pub const FLUMEN_AGAIN: c_int = -1;
-/// An argument is null, out of range, or a handle that another thread is using or a parent process has created.
+/// An argument is null, out of range, or a handle that another thread is using or a parent process has
+/// created.
 pub const FLUMEN_ERROR_ARGUMENT: c_int = -2;
 /// A bug in the library. The handle can only be freed.
 pub const FLUMEN_ERROR_INTERNAL: c_int = -3;
@@ -65,7 +66,8 @@ pub(crate) fn guard(body: impl FnOnce() -> Status) -> c_int {
     code
 }
 
-/// The message of the last error code that a function returned on this thread. Valid until the next one; never null.
+/// The message of the last error code that a function returned on this thread. Valid until the next one;
+/// never null.
 #[unsafe(no_mangle)]
 pub extern "C" fn flumen_last_error() -> *const c_char {
     LAST_ERROR.try_with(|last| last.borrow().as_ptr()).unwrap_or(c"".as_ptr())

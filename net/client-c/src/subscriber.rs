@@ -72,7 +72,8 @@ pub unsafe extern "C" fn flumen_subscriber_new(
     }
 }
 
-/// Subscribes to a partition, or with FLUMEN_PARTITION_ANY to the whole topic. A group member must use the latter.
+/// Subscribes to a partition, or with FLUMEN_PARTITION_ANY to the whole topic. A group member must use the
+/// latter.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn flumen_subscriber_subscribe(
     subscriber: *mut flumen_subscriber,
@@ -108,8 +109,8 @@ pub unsafe extern "C" fn flumen_subscriber_unsubscribe(
     }
 }
 
-/// Holds back the records of a partition until it is resumed or reassigned. FLUMEN_PARTITION_ANY pauses the topic,
-/// including the partitions that are assigned later. A member must keep polling.
+/// Holds back the records of a partition until it is resumed or reassigned. FLUMEN_PARTITION_ANY pauses the
+/// topic, including the partitions that are assigned later. A member must keep polling.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn flumen_subscriber_pause(
     subscriber: *mut flumen_subscriber,
@@ -289,7 +290,8 @@ pub unsafe extern "C" fn flumen_subscriber_connection_error(subscriber: *mut flu
     }
 }
 
-/// Frees a subscriber. A member that was not closed tries to leave its group, without waiting. Null is ignored.
+/// Frees a subscriber. A member that was not closed tries to leave its group, without waiting. Null is
+/// ignored.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn flumen_subscriber_free(subscriber: *mut flumen_subscriber) {
     // SAFETY: the header's contract.

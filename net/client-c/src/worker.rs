@@ -115,7 +115,8 @@ pub unsafe extern "C" fn flumen_worker_release_after(
     }
 }
 
-/// Renews the locks of the held records, as a poll does. During a long job, call it ten times per queue.lock.ms.
+/// Renews the locks of the held records, as a poll does. During a long job, call it ten times per
+/// queue.lock.ms.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn flumen_worker_keep_alive(worker: *mut flumen_worker) -> c_int {
     // SAFETY: the header's contract.

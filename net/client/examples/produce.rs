@@ -1,5 +1,5 @@
-//! Writes lines from standard input to a topic: `produce 127.0.0.1:9644 my-topic`. The topic is created when there is
-//! none.
+//! Writes lines from standard input to a topic: `produce 127.0.0.1:9644 my-topic`. The topic is created when
+//! there is none.
 #![allow(clippy::print_stdout)]
 
 use flumen_client::model::{Code, Result};

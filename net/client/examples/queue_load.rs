@@ -2,12 +2,15 @@
 //!
 //! - `queue_load ADDR settle QUEUE WORKERS TAKE SECONDS`: a producer and workers concurrently, like
 //!   `bench/peers/workers`.
-//! - `queue_load ADDR ordered QUEUE WORKERS TAKE SECONDS KEYS`: the same with random keys and `queue.order=key`.
-//!   `keyed` leaves that setting out.
-//! - `queue_load ADDR schedule QUEUE JOBS SECONDS`: schedules jobs at random times of a period that starts in ten seconds.
+//! - `queue_load ADDR ordered QUEUE WORKERS TAKE SECONDS KEYS`: the same with random keys and
+//!   `queue.order=key`. `keyed` leaves that setting out.
+//! - `queue_load ADDR schedule QUEUE JOBS SECONDS`: schedules jobs at random times of a period that starts in
+//!   ten seconds.
 //! - `queue_load ADDR lateness QUEUE WORKERS JOBS`: processes them.
-//! - `queue_load ADDR distant QUEUE JOBS`: schedules that many small jobs in each partition, 1 to 30 days ahead.
-//! - `queue_load ADDR through QUEUE MEGABYTES REMINDERS`: processes jobs of 10 kB, with reminders for tomorrow among them.
+//! - `queue_load ADDR distant QUEUE JOBS`: schedules that many small jobs in each partition, 1 to 30 days
+//!   ahead.
+//! - `queue_load ADDR through QUEUE MEGABYTES REMINDERS`: processes jobs of 10 kB, with reminders for
+//!   tomorrow among them.
 //! - `queue_load ADDR latency QUEUE SECONDS`: one record at a time, alternately to a waiting worker and to a
 //!   subscriber.
 //! - `queue_load ADDR idle NAME COUNT`: creates queues and processes one record in each.

@@ -1,5 +1,5 @@
-//! Fork detection. A child's copy of a handle shares its sockets, producer id and sequence numbers with the parent, so the
-//! leader would drop the parent's next batch as a duplicate of the child's.
+//! Fork detection. A child's copy of a handle shares its sockets, producer id and sequence numbers with the
+//! parent, so the leader would drop the parent's next batch as a duplicate of the child's.
 
 use flumen_model::{Code, Error, Result};
 

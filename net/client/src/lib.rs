@@ -24,13 +24,13 @@
 //! Unreachable nodes are retried forever, which is logged through `tracing`; [`Client::ping`] detects a wrong
 //! address immediately.
 //!
-//! **Transactions.** A [`TransactionalProducer`] writes to several partitions, and commits a subscriber's offsets, all or
-//! nothing. Subscribers and workers see only committed records.
+//! **Transactions.** A [`TransactionalProducer`] writes to several partitions, and commits a subscriber's
+//! offsets, all or nothing. Subscribers and workers see only committed records.
 //!
-//! **Security.** [`Client::with_security`] turns on TLS and a login; see [`Security`]. When the nodes refuse the
-//! client's certificate or credentials, the pending records and calls fail with `Tls` or `AuthenticationFailed`,
-//! and the client connects again only for the next send, read or call. A missing right fails only the record,
-//! partition or call that needs it.
+//! **Security.** [`Client::with_security`] turns on TLS and a login; see [`Security`]. When the nodes refuse
+//! the client's certificate or credentials, the pending records and calls fail with `Tls` or
+//! `AuthenticationFailed`, and the client connects again only for the next send, read or call. A missing
+//! right fails only the record, partition or call that needs it.
 //!
 //! ```no_run
 //! use flumen_client::{Client, NewRecord, ProducerSettings, Settings};
@@ -48,10 +48,11 @@
 //!
 //! # Conditional appends
 //!
-//! A producer's `send_at` appends its records, all or none, only if their partition ends at the expected offset. The ack
-//! always waits for disks. `OffsetMismatch` means that they are not in the log, and [`model::Error::end_offset`] is the real
-//! end. Only `Timeout` leaves the outcome unknown. After any failure, all later records for that partition fail without
-//! being sent, until the application calls `resume`.
+//! A producer's `send_at` appends its records, all or none, only if their partition ends at the expected
+//! offset. The ack always waits for disks. `OffsetMismatch` means that they are not in the log, and
+//! [`model::Error::end_offset`] is the real end. Only `Timeout` leaves the outcome unknown. After any
+//! failure, all later records for that partition fail without being sent, until the application calls
+//! `resume`.
 #![forbid(unsafe_code)]
 
 pub mod blocking;

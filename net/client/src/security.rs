@@ -116,7 +116,8 @@ impl Security {
         Ok(Security { tls: Some(flumen_tls::client_config(ca, identity)?), ..Security::plaintext() })
     }
 
-    /// Reads a `client.toml`, or the one in a folder. All keys are optional, and paths are relative to the file.
+    /// Reads a `client.toml`, or the one in a folder. All keys are optional, and paths are relative to the
+    /// file.
     ///
     /// | Key | Meaning |
     /// |---|---|
@@ -152,13 +153,14 @@ impl Security {
         Security { is_password_padded: password.trim() != password, ..security }
     }
 
-    /// Logs in with an OAuth bearer token. The client cannot outlive the token; see [`Security::with_token_file`].
+    /// Logs in with an OAuth bearer token. The client cannot outlive the token; see
+    /// [`Security::with_token_file`].
     pub fn with_token(self, token: &str) -> Security {
         self.with_credentials(CredentialSource::Fixed(Credentials::bearer(token)))
     }
 
-    /// Logs in with the OAuth bearer token in a file. The file is read for each login, and open connections log
-    /// in again before their session ends, so another process can renew the token.
+    /// Logs in with the OAuth bearer token in a file. The file is read for each login, and open connections
+    /// log in again before their session ends, so another process can renew the token.
     pub fn with_token_file(self, path: impl Into<PathBuf>) -> Security {
         self.with_credentials(CredentialSource::TokenFile(path.into()))
     }
@@ -255,8 +257,8 @@ impl Security {
             return Ok(());
         }
         let message = format!(
-            "failed to log in at {address}: a local admin token is valid only on its own node; connect to the \
-             address in its client.toml, or use a user's credentials"
+            "failed to log in at {address}: a local admin token is valid only on its own node; connect to \
+             the address in its client.toml, or use a user's credentials"
         );
         Err(Error::new(Code::AuthenticationFailed, message))
     }

@@ -10,10 +10,11 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransactionSettings {
-    /// The transactional id. Keep it across restarts: a new producer fences the earlier ones of its id, and aborts
-    /// their transaction.
+    /// The transactional id. Keep it across restarts: a new producer fences the earlier ones of its id, and
+    /// aborts their transaction.
     pub id: String,
-    /// The nodes abort a transaction that is open for longer. Until then it holds back its partitions' consumers.
+    /// The nodes abort a transaction that is open for longer. Until then it holds back its partitions'
+    /// consumers.
     pub timeout: Duration,
     /// How records are batched. Idempotence and quorum acks must stay on.
     pub producer: ProducerSettings,
@@ -47,8 +48,8 @@ pub enum CommitError {
     Aborted(Error),
     /// The coordinator did not respond within the delivery timeout. Commit again to learn the outcome.
     Unknown(Error),
-    /// The producer is unusable, usually because a newer one has its id. The transaction is committed or aborted as
-    /// a whole; a new subscriber starts at the matching offsets.
+    /// The producer is unusable, usually because a newer one has its id. The transaction is committed or
+    /// aborted as a whole; a new subscriber starts at the matching offsets.
     Fatal(Error),
 }
 

@@ -19,8 +19,8 @@ fn parts(path: &Path) -> Option<Vec<PathBuf>> {
 pub fn comma_warning(path: &Path) -> Option<String> {
     path.to_string_lossy().contains(',').then(|| {
         format!(
-            "{} is used as one data directory, because it exists or a part of it is not an absolute path; for several drives, \
-             repeat --data, and add them to an existing node with `flumen expand`",
+            "{} is used as one data directory, because it exists or a part of it is not an absolute path; \
+             for several drives, repeat --data, and add them to an existing node with `flumen expand`",
             path.display()
         )
     })

@@ -11,8 +11,8 @@ pub fn if_known(is_known: bool, text: String) -> String {
     if is_known { text } else { UNKNOWN.to_owned() }
 }
 
-/// A number of records that is a difference of offsets. It is unknown where it includes the gap that follows a data loss: that
-/// is at least 5 * 10^11 offsets without any bytes.
+/// A number of records that is a difference of offsets. It is unknown where it includes the gap that follows
+/// a data loss: that is at least 5 * 10^11 offsets without any bytes.
 pub fn record_count(offsets: u64, bytes: u64) -> String {
     if_known(offsets < 500_000_000_000 || offsets <= bytes, count(offsets))
 }

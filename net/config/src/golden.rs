@@ -1,9 +1,10 @@
-//! Golden files: checked-in text that is generated from the code, such as `docs/settings.md` and `systemd/flumen.toml`.
+//! Golden files: checked-in text that is generated from the code, such as `docs/settings.md` and
+//! `systemd/flumen.toml`.
 //!
 //! To regenerate all of them, run `BLESS=1 cargo test -p flumen-config -p flumen-http` and review the diff.
 
-/// Asserts that a file has exactly this text, or rewrites it if `BLESS` is set. `path` is relative to this package, which is the
-/// working directory of its tests.
+/// Asserts that a file has exactly this text, or rewrites it if `BLESS` is set. `path` is relative to this
+/// package, which is the working directory of its tests.
 #[track_caller]
 pub(crate) fn assert_current(path: &str, text: &str) {
     if std::env::var_os("BLESS").is_some() {
@@ -13,6 +14,7 @@ pub(crate) fn assert_current(path: &str, text: &str) {
     let difference = stored.lines().zip(text.lines()).find(|(stored, generated)| stored != generated);
     assert!(
         stored == text,
-        "{path} is out of date; regenerate it with `BLESS=1 cargo test -p flumen-config -p flumen-http`\nfirst difference: {difference:#?}"
+        "{path} is out of date; regenerate it with `BLESS=1 cargo test -p flumen-config -p flumen-http`\n\
+         first difference: {difference:#?}"
     );
 }

@@ -1,5 +1,5 @@
-//! The translation of Kafka's `server.properties` into a configuration file. It prints only the values of settings that have
-//! an equivalent, because any other may be a secret.
+//! The translation of Kafka's `server.properties` into a configuration file. It prints only the values of
+//! settings that have an equivalent, because any other may be a secret.
 
 mod listeners;
 mod properties;
@@ -290,7 +290,8 @@ fn check_printable(value: &str) -> std::result::Result<(), String> {
     }
 }
 
-/// A line of a JAAS value that lacks its backslash reads as a key, so only what looks like a setting is named.
+/// A line of a JAAS value that lacks its backslash reads as a key, so only what looks like a setting is
+/// named.
 fn shown(name: &str, property: &Property) -> String {
     let is_plain = name.len() <= 200
         && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_'));

@@ -1,5 +1,5 @@
-//! The table of Kafka's broker settings. `flumen config import`, the hints for unknown keys and `docs/kafka-settings.md` all
-//! use it.
+//! The table of Kafka's broker settings. `flumen config import`, the hints for unknown keys and
+//! `docs/kafka-settings.md` all use it.
 
 use Equivalent::{Key, Listener, Login, Missing, Only, Scaled, Step, Unnecessary};
 

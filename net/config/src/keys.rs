@@ -20,7 +20,8 @@ use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
 /// Topic settings that are left out of `[topic]` because a node-level key already sets their default.
 const NODE_LEVEL_TOPIC_SETTINGS: [&str; 2] = ["segment.bytes", "max.message.bytes"];
 
-/// Keys that release 0.1.0 knew under another name: the documented name, and the released one, which keeps working.
+/// Keys that release 0.1.0 knew under another name: the documented name, and the released one, which keeps
+/// working.
 const RENAMED: [(&str, &str); 9] = [
     ("io_backend", "host"),
     ("initial_cluster", "form"),
@@ -91,7 +92,8 @@ impl Key {
 _ => Err("must be equal on all nodes; set it on each queue, with `flumen topic alter NAME --set`".to_owned()),
 },
 Storage::Topic(_) if text.trim().eq_ignore_ascii_case(REPLICATED_MEMORY) => Err(format!(
-                "cannot be {REPLICATED_MEMORY}; set that on each topic, with `--set durability={REPLICATED_MEMORY}`"
+                "cannot be {REPLICATED_MEMORY}; set that on each topic, with `--set \
+                 durability={REPLICATED_MEMORY}`"
             )),
             Storage::Topic(setting) => {
                 let text = to_plain_number(setting.key, text);
@@ -224,8 +226,8 @@ fn node() -> Vec<Key> {
             "A file with the cluster's shared secret for peers without TLS, of at least 16 bytes. auto \
              means no secret, which restricts such peers to loopback addresses."),
         key!("" "mirror_credentials", PathOrAuto, mirror_credentials,
-            "The folder in which `flumen mirror create --source-credentials NAME` finds NAME/client.toml. auto \
-             is /etc/flumen/mirrors."),
+            "The folder in which `flumen mirror create --source-credentials NAME` finds NAME/client.toml. \
+             auto is /etc/flumen/mirrors."),
         key!("" "peer_advertised", AdvertisedOrAuto, peer_advertised,
             "The address advertised to the other nodes, if it differs from the one in initial_cluster."),
         key!("" "broker_per_core", Switch, broker_per_core,
@@ -270,14 +272,14 @@ fn security() -> Vec<Key> {
             "Whether clients present a certificate (Kafka's ssl.client.auth). With required, a password or a \
              token is accepted only together with one."),
         key!("" "tls_client_ca", PathOrAuto, tls_client_ca,
-            "A PEM file with the CAs of client certificates, which is reloaded when it changes. auto uses the \
-             CAs of the nodes, so every certificate from those can log in."),
+            "A PEM file with the CAs of client certificates, which is reloaded when it changes. auto uses \
+             the CAs of the nodes, so every certificate from those can log in."),
         key!("" "tls_crl", PathOrOff, tls_crl,
-            "A file with certificate revocation lists, which is reloaded when it changes. The node closes the \
-             connections of revoked clients and nodes."),
+            "A file with certificate revocation lists, which is reloaded when it changes. The node closes \
+             the connections of revoked clients and nodes."),
         key!("" "tls_principal_source", OneOf, login.principal_source,
-            "The name in a client certificate that identifies its user. uri takes the URI among its alternative \
-             names, such as a SPIFFE id, and the subject if there is none."),
+            "The name in a client certificate that identifies its user. uri takes the URI among its \
+             alternative names, such as a SPIFFE id, and the subject if there is none."),
         key!("" "tls_principal_rules", MappingRules, login.principal_rules,
             "The rules that turn that name into a user name (Kafka's ssl.principal.mapping.rules). A \
              certificate that matches none is no login."),
@@ -294,7 +296,8 @@ fn security() -> Vec<Key> {
         key!("" "oauth_principal_claim", Text, oauth_principal_claim,
             "The claim that holds a token's user name."),
         key!("" "oauth_principal_prefix", Text, oauth_principal_prefix,
-            "Text before a token's user name, such as sso:. Without it, a token for admin is the super user."),
+            "Text before a token's user name, such as sso:. Without it, a token for admin is the super \
+             user."),
         key!("" "oauth_groups_claim", Text, oauth_groups_claim,
             "The claim that lists a token's groups, for ACLs of the principal Group:NAME. Dots separate the \
              parts of a nested claim."),
@@ -346,11 +349,13 @@ fn machine() -> Vec<Key> {
              journal means fewer checkpoints and a slower restart. If unset, all journals together use \
              at most a quarter of the free disk space, and at most 4 GiB when shards is auto."),
         key!("" "cache_bytes", Size, limits.cache_bytes,
-            "Size of each shard's cache of recent records, which serves consumers near the end of the \
-             log. If unset, all caches together grow to a fifth of the memory, or to a quarter on a small machine."),
+            "Size of each shard's cache of recent records, which serves consumers near the end of the log. \
+             If unset, all caches together grow to a fifth of the memory, or to a quarter on a small \
+             machine."),
         key!("" "cache_prefault", Switch, limits.prefaults_cache,
-            "Whether the caches take all their memory in the background after startup, so that later bursts are \
-             cached whole at no extra CPU cost. For dedicated machines. The glommio backend still takes it on demand."),
+            "Whether the caches take all their memory in the background after startup, so that later bursts \
+             are cached whole at no extra CPU cost. For dedicated machines. The glommio backend still takes \
+             it on demand."),
         key!("" "segment_bytes", Size, limits.segment_bytes,
             "Default size at which a segment is rolled (the topic setting segment.bytes). Retention \
              deletes whole segments."),
@@ -363,7 +368,8 @@ fn machine() -> Vec<Key> {
 }
 
 fn topic() -> impl Iterator<Item = Key> {
-    // Queue and compaction settings have no node-level default: which records they remove must not depend on the leader.
+    // Queue and compaction settings have no node-level default: which records they remove must not depend on
+    // the leader.
     let has_node_default = |setting: &&Setting| {
         setting.has_effect
             && !NODE_LEVEL_TOPIC_SETTINGS.contains(&setting.key)
@@ -394,13 +400,14 @@ pub(super) fn topic_kind(setting: &Setting) -> &'static str {
 fn tiering() -> Vec<Key> {
     vec![
         key!("tiering" "credentials", OneOf, tiering_credentials,
-            "The source of the S3 credentials. auto uses credentials_file or the AWS_* variables. Only instance \
-             and container contact a cloud metadata service."),
+            "The source of the S3 credentials. auto uses credentials_file or the AWS_* variables. Only \
+             instance and container contact a cloud metadata service."),
         key!("tiering" "credentials_file", PathOrAuto, tiering_credentials_file,
-            "A file with aws_access_key_id and aws_secret_access_key, which is reloaded when it changes. auto \
-             uses the AWS_* variables."),
+            "A file with aws_access_key_id and aws_secret_access_key, which is reloaded when it changes. \
+             auto uses the AWS_* variables."),
         key!("tiering" "object_bytes", Size, limits.tiering_object_bytes,
-            "Size at which a partition uploads its new records. A node's uploads use twice this much memory."),
+            "Size at which a partition uploads its new records. A node's uploads use twice this much \
+             memory."),
         key!("tiering" "upload_ms", Duration, limits.tiering_upload_ms,
             "Age at which records are uploaded even if they fill no object. It bounds what a restore lacks."),
         key!("tiering" "read_cache_bytes", Size, limits.tiering_cache_bytes,
@@ -485,8 +492,9 @@ fn limits() -> Vec<Key> {
             "Per-shard rate at which mirrors reduce their lag while the node has producers. A higher rate \
              shortens the first copy and raises produce latency. 0 means no limit."),
         key!("limits" "job_index_bytes", Size, limits.job_index_bytes,
-            "Per-shard memory limit for the unfinished jobs of queues with an order or due times. At the limit, later \
-             jobs wait and the status warns. If unset, all shards together get a quarter of the memory."),
+            "Per-shard memory limit for the unfinished jobs of queues with an order or due times. At the \
+             limit, later jobs wait and the status warns. If unset, all shards together get a quarter of the \
+             memory."),
         key!("limits" "compaction_map_bytes", Size, limits.compaction_map_bytes,
             "Maximum size of the key map of a compaction pass, at about 30 bytes per key. A pass with \
              more dirty keys takes several rounds, each of which reads the cleaned part again. A node \
@@ -559,7 +567,8 @@ pub(crate) fn hint_for(keys: &[Key], path: &str) -> String {
         }
         _ => nearest(keys, path),
     };
-    // A value for another retention, or in another unit, would delete records. So only a typo gets these keys.
+    // A value for another retention, or in another unit, would delete records. So only a typo gets these
+    // keys.
     let is_safe = |key: &&Key| {
         let name = path.split_once('.').map_or(path, |(_, name)| name);
         !key.path().starts_with("topic.retention.")

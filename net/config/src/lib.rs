@@ -530,7 +530,11 @@ impl Config {
         let file = self.profile_file();
         let Some(profile) = flumen_tuning::load_profile_file(&file) else {
             let warning = self.profile.as_ref().map(|file| {
-                format!("failed to read the device profile {}: it is missing or in an unknown format; using dsync", file.display())
+                format!(
+                    "failed to read the device profile {}: it is missing or in an unknown format; using \
+                     dsync",
+                    file.display()
+                )
             });
             return (DurableWrite::Dsync, warning);
         };

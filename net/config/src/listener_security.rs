@@ -91,8 +91,8 @@ impl Config {
         ] {
             if ![0, self.kafka.len()].contains(&entries) {
                 return Err(format!(
-                    "{key} needs one entry for each address in kafka, in the same order, but has {entries} for {}; \
-                     write auto for a listener's default, and join the methods of one listener by +",
+                    "{key} needs one entry for each address in kafka, in the same order, but has {entries} \
+                     for {}; write auto for a listener's default, and join the methods of one listener by +",
                     self.kafka.len()
                 ));
             }
@@ -105,7 +105,8 @@ impl Config {
         self.check_advertised_order()
     }
 
-    /// Kafka matches its two lists by name, so their orders can differ. Here that would send clients to another protocol.
+    /// Kafka matches its two lists by name, so their orders can differ. Here that would send clients to
+    /// another protocol.
     fn check_advertised_order(&self) -> Result<(), String> {
         let bound = Vec::from_iter(self.kafka.iter().map(|address| address.port()));
         let advertised = self.kafka_advertised.iter().zip(&bound);

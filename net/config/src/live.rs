@@ -17,8 +17,8 @@ impl Config {
         NodeSettings { log_level: self.log_level.clone(), ..NodeSettings::of(self.limits.clone()) }
     }
 
-    /// Takes what differs between this configuration and a `new` one into `settings`. Returns the keys that differ and
-    /// are not reloaded.
+    /// Takes what differs between this configuration and a `new` one into `settings`. Returns the keys that
+    /// differ and are not reloaded.
     pub fn reload(&self, new: &Config, settings: &mut NodeSettings) -> Vec<String> {
         let mut ignored = Vec::new();
         for key in keys() {

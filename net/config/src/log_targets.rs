@@ -1,8 +1,9 @@
 //! The log targets of earlier releases, and the modules that log those events today.
 //!
-//! A target is a module path, so moving code changes it. Operators have the released targets in their `log_level` settings and log
-//! queries, so the filter and the log keep using them. When you move a module that logs, add a row to `MOVED`. When a
-//! module gets events from a second released module, write `target: "released::path"` at those call sites.
+//! A target is a module path, so moving code changes it. Operators have the released targets in their
+//! `log_level` settings and log queries, so the filter and the log keep using them. When you move a module
+//! that logs, add a row to `MOVED`. When a module gets events from a second released module, write
+//! `target: "released::path"` at those call sites.
 
 use tracing::Metadata;
 
@@ -42,8 +43,8 @@ const CRATES: &[&str] = &[
     "_wire",
 ];
 
-/// Every target of 0.1.0, and its module in 0.1.1. A target has several rows if its module was split. If a module
-/// has several rows, the first is its default, and the others are set at call sites.
+/// Every target of 0.1.0, and its module in 0.1.1. A target has several rows if its module was split. If a
+/// module has several rows, the first is its default, and the others are set at call sites.
 #[rustfmt::skip]
 pub const RELEASED: &[(&str, &str)] = &[
     ("flumen::fit", "flumen::sizing"),

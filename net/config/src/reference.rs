@@ -82,7 +82,9 @@ fn topic_section() -> String {
     let ignored = SETTINGS.iter().filter(|setting| !setting.has_effect);
     let ignored: Vec<String> = ignored.map(|setting| format!("`{}`", setting.key)).collect();
     format!(
-        "{}\nFor compatibility, these Kafka settings are accepted, stored and described, but have no effect: {}.\n",
+        "{}\n\
+         For compatibility, these Kafka settings are accepted, stored and described, but have no effect: \
+         {}.\n",
         section("Topic settings", TOPIC, rows),
         ignored.join(", ")
     )

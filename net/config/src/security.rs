@@ -1,5 +1,5 @@
-//! Security settings: their value types and the constraints between them. No I/O. Secrets are in the files that
-//! these settings name, never in a setting.
+//! Security settings: their value types and the constraints between them. No I/O. Secrets are in the files
+//! that these settings name, never in a setting.
 
 use super::Config;
 use super::units::{Directory, Enumerated, ValueType, invalid_value, quoted};
@@ -18,7 +18,8 @@ use std::str::FromStr;
 /// Clients renew a session at most once a second, shortly before it ends.
 const SESSION_LIFETIME_MS_MIN: u64 = 2_000;
 /// The settings that turn login methods on.
-pub(super) const METHOD_SETTINGS: &str = "certificate needs tls_client_certificates, OAUTHBEARER needs oauth_jwks, and GSSAPI needs kerberos_keytab";
+pub(super) const METHOD_SETTINGS: &str = "certificate needs tls_client_certificates, OAUTHBEARER needs \
+    oauth_jwks, and GSSAPI needs kerberos_keytab";
 
 /// A path, or `off`.
 pub(super) struct PathOrOff;
@@ -233,8 +234,8 @@ impl Config {
         [
             (
                 self.security.is_some() || !is_restricted,
-                "login_methods and the tls_ settings have no effect without security; set security (--security \
-                 FOLDER), or remove them"
+                "login_methods and the tls_ settings have no effect without security; set security \
+                 (--security FOLDER), or remove them"
                     .to_owned(),
             ),
             (
@@ -243,14 +244,14 @@ impl Config {
             ),
             (
                 self.security.is_some() || (self.oauth_jwks.is_none() && self.session_lifetime_ms == 0),
-                "oauth_jwks and session_lifetime_ms have no effect without security; set security (--security \
-                 FOLDER), or remove them"
+                "oauth_jwks and session_lifetime_ms have no effect without security; set security \
+                 (--security FOLDER), or remove them"
                     .to_owned(),
             ),
             (
                 self.oauth_jwks.is_none() || required.iter().all(|value| !value.is_empty()),
-                "oauth_jwks requires oauth_issuer, oauth_audience and oauth_principal_claim; otherwise a token \
-                 for any other service could log in"
+                "oauth_jwks requires oauth_issuer, oauth_audience and oauth_principal_claim; otherwise a \
+                 token for any other service could log in"
                     .to_owned(),
             ),
             (

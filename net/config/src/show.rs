@@ -123,8 +123,10 @@ fn json(literal: &str) -> serde_json::Value {
 pub fn sample() -> String {
     let defaults = Config::default();
     let mut out = String::from(
-        "# The configuration of a Flumen node. Every key is listed with its default, commented out; uncomment\n\
-         # a key to change it. Flags of `flumen start` override this file. Sizes take B, KiB, MiB, GiB and TiB;\n\
+        "# The configuration of a Flumen node. Every key is listed with its default, commented out; \
+         uncomment\n\
+         # a key to change it. Flags of `flumen start` override this file. Sizes take B, KiB, MiB, GiB and \
+         TiB;\n\
          # durations take ms, s, m, h, d and w. `flumen config --config FILE` prints the effective values\n\
          # and their sources.\n",
     );

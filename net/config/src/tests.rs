@@ -76,7 +76,12 @@ fn the_printed_configuration_parses_back_to_the_same_values() {
 
 #[test]
 fn every_value_says_whether_it_is_default_file_or_flag() {
-    let text = "data = \"/srv/flumen\"\ncores = [2, 3]\n\n[topic]\nretention.ms = \"1d\"\n\n[limits]\nidle_ms_max = \"5m\"\n";
+    let text = "data = \"/srv/flumen\"\n\
+        cores = [2, 3]\n\n\
+        [topic]\n\
+        retention.ms = \"1d\"\n\n\
+        [limits]\n\
+        idle_ms_max = \"5m\"\n";
     let flags = [flag("cores", "0-1"), flag("limits.connections_max", "100")];
     let loaded = LoadedConfig::from_text("flumen.toml", text, &flags).unwrap();
     assert_eq!(
@@ -354,7 +359,8 @@ proptest! {
 
 #[test]
 fn each_kafka_listener_has_its_own_advertised_host() {
-    let text = "kafka = [\"127.0.0.1:9092\", \"127.0.0.1:9093\"]\nkafka_advertised = [\"auto\", \"a.example.net:19093\"]\n";
+    let text = "kafka = [\"127.0.0.1:9092\", \"127.0.0.1:9093\"]\n\
+        kafka_advertised = [\"auto\", \"a.example.net:19093\"]\n";
     let listeners = read(text).unwrap().config.kafka_listeners();
     let advertised: Vec<_> = listeners
         .into_iter()

@@ -16,7 +16,8 @@ pub struct ConnectionLimit<'a> {
     max: &'a dyn Fn(IpAddr) -> usize,
 }
 
-/// One connection's share of a [`ConnectionLimit`]. It moves between cores with the connection and is released on drop.
+/// One connection's share of a [`ConnectionLimit`]. It moves between cores with the connection and is
+/// released on drop.
 #[derive(Debug)]
 pub struct Permit {
     open: Arc<AtomicUsize>,
@@ -32,8 +33,8 @@ impl Permit {
 }
 
 impl ConnectionLimit<'_> {
-    /// Admits connections while `open` is below the current `max` for the client's address. All listeners that share
-    /// `open` must run on one core.
+    /// Admits connections while `open` is below the current `max` for the client's address. All listeners
+    /// that share `open` must run on one core.
     pub fn new(open: Arc<AtomicUsize>, max: &dyn Fn(IpAddr) -> usize) -> ConnectionLimit<'_> {
         ConnectionLimit { open, max }
     }
@@ -54,8 +55,8 @@ impl Drop for Permit {
     }
 }
 
-/// Accepts connections until `is_closing`. `on_accept` receives each one with its permit, or with `None` if the limit is
-/// reached. A failed accept is retried; `on_error` is called once per series of failures.
+/// Accepts connections until `is_closing`. `on_accept` receives each one with its permit, or with `None` if
+/// the limit is reached. A failed accept is retried; `on_error` is called once per series of failures.
 pub async fn accept<B: IoBackend>(
     backend: &B,
     listener: &B::Listener,

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
-/// The connections of each address, on the core that accepts them. Each permit holds a reference, so a connection that
-/// closes on another core needs no message.
+/// The connections of each address, on the core that accepts them. Each permit holds a reference, so a
+/// connection that closes on another core needs no message.
 #[derive(Default)]
 pub struct ClientAddresses {
     open: RefCell<BTreeMap<IpAddr, Weak<()>>>,

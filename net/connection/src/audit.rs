@@ -62,7 +62,15 @@ pub fn log_topic_change(
         TopicChange::Altered { changes, resets_others } => {
             let settings = changes.iter().map(describe).collect::<Vec<_>>().join(", ");
             let resets_others = resets_others.then_some(true);
-            tracing::info!(%topic, settings, resets_others, principal, client_id, %peer, "altered topic settings");
+            tracing::info!(
+                %topic,
+                settings,
+                resets_others,
+                principal,
+                client_id,
+                %peer,
+                "altered topic settings"
+            );
         }
         TopicChange::PartitionsAdded { partitions } => {
             tracing::info!(%topic, partitions, principal, client_id, %peer, "added partitions to topic");

@@ -1,4 +1,5 @@
-//! The ways to end a connection: gracefully, immediately, or with an error that the client must still be able to read.
+//! The ways to end a connection: gracefully, immediately, or with an error that the client must still be able
+//! to read.
 
 use crate::link::Link;
 use crate::protocol::Protocol;
@@ -59,7 +60,8 @@ pub async fn reject<B: IoBackend>(backend: &B, link: &Link<B>, error_frame: Byte
     send_and_linger(backend, link, error_frame, limit, async || link.finish().await).await;
 }
 
-/// Writes a stream's last bytes, runs `finish`, and shuts the stream down once the other end has had time to read them.
+/// Writes a stream's last bytes, runs `finish`, and shuts the stream down once the other end has had time to
+/// read them.
 pub(crate) async fn send_and_linger<B: IoBackend>(
     backend: &B,
     stream: &impl Stream,
@@ -74,8 +76,8 @@ pub(crate) async fn send_and_linger<B: IoBackend>(
     let _ = stream.shutdown(Shutdown::Both);
 }
 
-/// Discards input until the client disconnects, within limits on time and size. Closing a socket with unread input makes
-/// the kernel reset the connection, and the client would lose the error.
+/// Discards input until the client disconnects, within limits on time and size. Closing a socket with unread
+/// input makes the kernel reset the connection, and the client would lose the error.
 async fn linger<B: IoBackend>(backend: &B, stream: &impl Stream) {
     let discard = async {
         let mut buf = BytesMut::with_capacity(LINGER_BUFFER_BYTES);

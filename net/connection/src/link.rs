@@ -1,4 +1,5 @@
-//! A connection's byte stream, plain or encrypted. A plain link adds one branch to each operation of its socket.
+//! A connection's byte stream, plain or encrypted. A plain link adds one branch to each operation of its
+//! socket.
 
 use crate::tls::{TlsSession, TlsStream};
 use bytes::{Bytes, BytesMut};
@@ -65,8 +66,8 @@ impl<B: IoBackend> Link<B> {
         self.tls.as_ref().map(|tls| tls.channel_binding())
     }
 
-    /// Sends TLS's close_notify, without which OpenSSL clients log an error. This is a write, and the last one. It
-    /// waits only briefly for a peer that does not read, and does nothing on a plain link.
+    /// Sends TLS's close_notify, without which OpenSSL clients log an error. This is a write, and the last
+    /// one. It waits only briefly for a peer that does not read, and does nothing on a plain link.
     pub async fn finish(&self) {
         if let Some(tls) = &self.tls {
             Box::pin(tls.finish(&self.socket)).await;

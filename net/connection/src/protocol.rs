@@ -1,4 +1,5 @@
-//! The traits through which a server plugs its protocol into the connection layer. All calls are statically dispatched.
+//! The traits through which a server plugs its protocol into the connection layer. All calls are statically
+//! dispatched.
 
 use crate::receive_buffer::ReadPlan;
 use crate::responses::SendBuffer;
@@ -26,7 +27,8 @@ pub enum Frame<Header> {
     },
 }
 
-/// How a protocol delimits requests and encodes responses. Each connection has one value, in its response queue.
+/// How a protocol delimits requests and encodes responses. Each connection has one value, in its response
+/// queue.
 pub trait Framing: Default + 'static {
     /// The parsed header of a request frame.
     type Header;
@@ -50,11 +52,13 @@ pub trait Framing: Default + 'static {
 pub enum AfterError {
     /// Close once the queued responses are written.
     Close,
-    /// An error frame is queued. Discard input for a while, so that the client can read it before the socket is closed.
+    /// An error frame is queued. Discard input for a while, so that the client can read it before the socket
+    /// is closed.
     Linger,
 }
 
-/// One connection of a server. It embeds a [`Transport`], dispatches requests, and is notified of connection events.
+/// One connection of a server. It embeds a [`Transport`], dispatches requests, and is notified of connection
+/// events.
 pub trait Protocol: Sized + 'static {
     /// The I/O backend.
     type Backend: IoBackend;
@@ -80,7 +84,8 @@ pub trait Protocol: Sized + 'static {
     /// Called when the reader task starts.
     fn start_reading(&self) -> Self::ReadState;
 
-    /// Looks for a request at the start of `received`. Override it if the framing depends on the connection's state.
+    /// Looks for a request at the start of `received`. Override it if the framing depends on the connection's
+    /// state.
     fn next_frame(
         &self,
         _state: &Self::ReadState,
@@ -89,8 +94,8 @@ pub trait Protocol: Sized + 'static {
         Self::Framing::next_frame(received)
     }
 
-    /// Dispatches one request. The next one is not read until this returns, so waiting here applies backpressure. An error
-    /// closes the connection.
+    /// Dispatches one request. The next one is not read until this returns, so waiting here applies
+    /// backpressure. An error closes the connection.
     fn handle(
         self: &Rc<Self>,
         state: &mut Self::ReadState,
@@ -115,7 +120,8 @@ pub trait Protocol: Sized + 'static {
     /// Called when framing or dispatch has failed.
     fn on_error(self: &Rc<Self>, error: &Error) -> AfterError;
 
-    /// Releases the resources of the client. Called last in the reader task, after closing or starting a migration.
+    /// Releases the resources of the client. Called last in the reader task, after closing or starting a
+    /// migration.
     fn on_reader_stopped(self: &Rc<Self>) -> impl Future<Output = ()>;
 
     /// Called before a write of `bytes` bytes.
@@ -127,11 +133,12 @@ pub trait Protocol: Sized + 'static {
     /// Wakes the protocol's own tasks. Called once, when the connection stops accepting requests.
     fn on_closed(&self) {}
 
-    /// Whether a silent client is waiting for the server although no response is pending. That suspends the idle timeout.
+    /// Whether a silent client is waiting for the server although no response is pending. That suspends the
+    /// idle timeout.
     fn is_client_waiting(&self) -> bool;
 
-    /// Periodic maintenance. Returns whether a timeout of the protocol's own has expired. `is_on_time` is false after a stall
-    /// of this core, when bytes may have arrived that have not been read yet.
+    /// Periodic maintenance. Returns whether a timeout of the protocol's own has expired. `is_on_time` is
+    /// false after a stall of this core, when bytes may have arrived that have not been read yet.
     fn sweep(&self, now: Mono, is_on_time: bool) -> bool;
 
     /// Called before the connection is aborted because of a timeout.
@@ -142,7 +149,8 @@ pub trait Protocol: Sized + 'static {
         None
     }
 
-    /// Takes the state that migrates with the connection. Required if [`Protocol::preferred_core`] is implemented.
+    /// Takes the state that migrates with the connection. Required if [`Protocol::preferred_core`] is
+    /// implemented.
     fn take_state(&self) -> Option<Self::State> {
         None
     }

@@ -1,4 +1,5 @@
-//! The reader task of a connection. It dispatches all complete requests in the receive buffer before it reads again.
+//! The reader task of a connection. It dispatches all complete requests in the receive buffer before it reads
+//! again.
 
 use crate::close::{close, stop_and_linger};
 use crate::protocol::{AfterError, Frame, Protocol};
@@ -11,14 +12,14 @@ use flumen_model::{Error, Result};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Over TLS, librdkafka sends each record of a batch in a packet of its own. The reader pauses after such a small read
-/// while much of the request is missing, since reading every packet doubles its CPU time.
+/// Over TLS, librdkafka sends each record of a batch in a packet of its own. The reader pauses after such a
+/// small read while much of the request is missing, since reading every packet doubles its CPU time.
 const SMALL_READ_BYTES: usize = 8 * 1024;
 const PAUSE_MISSING_BYTES_MIN: usize = 128 * 1024;
 const PAUSE: Duration = Duration::from_micros(300);
 
-/// Runs until the client disconnects or violates the protocol, or the connection is closed or migrates. `received` holds the
-/// bytes that were read before the handoff.
+/// Runs until the client disconnects or violates the protocol, or the connection is closed or migrates.
+/// `received` holds the bytes that were read before the handoff.
 pub(crate) async fn run<P: Protocol>(connection: Rc<P>, mut received: BytesMut) {
     if let Err(error) = read_requests(&connection, &mut received).await
         && connection.on_error(&error) == AfterError::Linger
@@ -76,8 +77,8 @@ fn explain(error: Error, received: &[u8]) -> Error {
     if starts_tls(received) { Error::new(error.code, UNEXPECTED_TLS) } else { error }
 }
 
-/// Waits until all responses are written, then hands the connection to the writer task for migration. A connection that is
-/// closed in the meantime stays on this core.
+/// Waits until all responses are written, then hands the connection to the writer task for migration. A
+/// connection that is closed in the meantime stays on this core.
 async fn start_migration<P: Protocol>(connection: &P, core: usize, received: &mut BytesMut) {
     let transport = connection.transport();
     while !transport.is_quiescent() && !transport.is_closed() {

@@ -1,5 +1,6 @@
-//! The sizing of a connection's receive buffer. It grows with the bytes that have arrived, so a length field alone cannot
-//! cause a large allocation. Growing copies the start of a frame, so a large frame gets its own buffer early. No I/O.
+//! The sizing of a connection's receive buffer. It grows with the bytes that have arrived, so a length field
+//! alone cannot cause a large allocation. Growing copies the start of a frame, so a large frame gets its own
+//! buffer early. No I/O.
 
 use bytes::BytesMut;
 
@@ -17,15 +18,16 @@ const SLACK_BYTES: usize = 256;
 pub struct ReadPlan {
     /// The number of bytes to make space for.
     pub missing: usize,
-    /// How much may be allocated at once, however little has arrived. Growing in steps copies the buffer at each step.
+    /// How much may be allocated at once, however little has arrived. Growing in steps copies the buffer at
+    /// each step.
     pub trusted: usize,
     /// The minimum size of a new allocation.
     pub allocation_min: usize,
 }
 
 impl ReadPlan {
-    /// The `allocation_min` after a frame of this size. Another large frame would outgrow a buffer of the `usual` size, so
-    /// only its start is read at first.
+    /// The `allocation_min` after a frame of this size. Another large frame would outgrow a buffer of the
+    /// `usual` size, so only its start is read at first.
     #[inline]
     pub fn allocation_after(frame_bytes: usize, usual: usize) -> usize {
         if frame_bytes > usual.max(RECEIVE_BYTES) / 2 { RECEIVE_BYTES_MIN } else { usual }
@@ -51,7 +53,8 @@ impl ReadPlan {
     }
 }
 
-/// Splits a frame off the front. A large frame takes its buffer along, so that an idle connection does not keep it.
+/// Splits a frame off the front. A large frame takes its buffer along, so that an idle connection does not
+/// keep it.
 #[inline]
 pub fn split_frame(received: &mut BytesMut, bytes: usize) -> BytesMut {
     let frame = received.split_to(bytes);

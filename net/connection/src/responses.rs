@@ -1,5 +1,5 @@
-//! The output of a connection: responses in request order, with any pushed frames between them. Small frames are packed
-//! into shared buffers, while record batches stay separate slices and are never copied. No I/O.
+//! The output of a connection: responses in request order, with any pushed frames between them. Small frames
+//! are packed into shared buffers, while record batches stay separate slices and are never copied. No I/O.
 
 use crate::protocol::Framing;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -95,7 +95,8 @@ enum Slot<F: Framing> {
     Complete(F::Response),
 }
 
-/// Puts the responses of one connection in request order. A request reserves a slot, and completes it at any later time.
+/// Puts the responses of one connection in request order. A request reserves a slot, and completes it at any
+/// later time.
 #[derive(Default)]
 pub struct ResponseQueue<F: Framing> {
     slots: VecDeque<Slot<F>>,

@@ -1,4 +1,5 @@
-//! The connections that one server holds on one core: adopting them, timing them out, migrating them and closing them.
+//! The connections that one server holds on one core: adopting them, timing them out, migrating them and
+//! closing them.
 
 use crate::accept::Permit;
 use crate::close::{abort, close};
@@ -19,7 +20,8 @@ pub const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// A sweep that starts this much too late follows a stall of the core.
 const SWEEP_LATE: Duration = Duration::from_millis(250);
 
-/// A connection in transit to the core that will serve it. Dropping it closes the socket and releases the permit.
+/// A connection in transit to the core that will serve it. Dropping it closes the socket and releases the
+/// permit.
 pub struct Handoff<Socket, State> {
     link: LinkParts<Socket>,
     permit: Permit,
@@ -121,7 +123,8 @@ fn start<P: Protocol, S: Server<P>>(server: &Rc<S>, Handoff { link, permit, unre
 /// Sends a connection to its new core if it is migrating. Otherwise releases its permit.
 fn finish_migration<P: Protocol, S: Server<P>>(server: &S, connection: Rc<P>, permit: Permit) {
     let migration = connection.transport().migration.take();
-    // If another task still holds the connection, the socket stays on this core and is closed when that task ends.
+    // If another task still holds the connection, the socket stays on this core and is closed when that task
+    // ends.
     if let (Some(migration), Some(connection)) = (migration, Rc::into_inner(connection)) {
         let stream = connection.into_transport().stream;
         server.migrate(migration.core, Handoff::new(stream, permit, migration.unread, migration.state));

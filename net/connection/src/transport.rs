@@ -96,7 +96,8 @@ impl<P: Protocol> Transport<P> {
         self.drained.notify_all();
     }
 
-    /// Whether the requests in flight and the unsent responses are within their limits, so that another request may be handled.
+    /// Whether the requests in flight and the unsent responses are within their limits, so that another
+    /// request may be handled.
     pub fn has_capacity(&self, limits: &Limits) -> bool {
         let responses = self.responses();
         responses.reserved() + self.one_way_requests.get() < limits.requests_in_flight_per_connection_max

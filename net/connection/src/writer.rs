@@ -6,8 +6,8 @@ use bytes::Bytes;
 use flumen_io::{IoBackend, Stream};
 use std::net::Shutdown;
 
-/// Writes output until the connection is closed and flushed, a write fails, or the connection migrates. Except for a
-/// migration, it then shuts the socket down.
+/// Writes output until the connection is closed and flushed, a write fails, or the connection migrates.
+/// Except for a migration, it then shuts the socket down.
 pub(crate) async fn run<P: Protocol>(connection: &P) {
     let transport = connection.transport();
     loop {

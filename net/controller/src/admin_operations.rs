@@ -109,8 +109,8 @@ impl<B: IoBackend> ControllerService<B> {
                         || view.topics().any(|one| one.replication.is_above_three())) =>
             {
                 return Err(invalid(format!(
-                    "removing node {node} would leave too few nodes for five replicas; add another node first, or \
-                     pass --shrink"
+                    "removing node {node} would leave too few nodes for five replicas; add another node \
+                     first, or pass --shrink"
                 )));
             }
             AdminOperation::Remove(node, _) => vec![set(node, NodeState::Leaving)],
@@ -195,8 +195,8 @@ impl<B: IoBackend> ControllerService<B> {
     }
 }
 
-/// The command that gives a queue's dead-letter topic as many replicas. A rejected job blocks its key until its dead
-/// letter is written.
+/// The command that gives a queue's dead-letter topic as many replicas. A rejected job blocks its key until
+/// its dead letter is written.
 fn grow_dead_letters(view: &MetadataView, queue: &Topic, factor: ReplicationFactor) -> Option<Command> {
     let letters =
         view.topic(&format!("{DEAD_LETTER_PREFIX}{}", queue.name)).filter(|_| queue.settings.is_queue())?;

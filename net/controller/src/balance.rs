@@ -1,8 +1,8 @@
 //! The balancer: plans replica and leader placement from the metadata and the partitions' size and load.
 //!
 //! Required moves come first: replicas leave dead or draining nodes, and partitions reach their replication
-//! factor. If a rebalance was requested, the plan then evens out racks, relieves drives that are low on space,
-//! and evens out replicas per node, leaders per node and replicas per core.
+//! factor. If a rebalance was requested, the plan then evens out racks, relieves drives that are low on
+//! space, and evens out replicas per node, leaders per node and replicas per core.
 //!
 //! A plan lists each partition once, with its final placement, and a rebalance ends when its plan is done.
 //! Partitions therefore never oscillate, however the load changes meanwhile. Plans are not persisted; only
@@ -134,8 +134,8 @@ fn objection(node: &Node, dead: &BTreeSet<NodeId>) -> Objection {
     }
 }
 
-/// The voters of the internal Raft groups, sorted by node id: `metadata_voters` of them, or three or one in a smaller
-/// cluster. They are in different racks if possible.
+/// The voters of the internal Raft groups, sorted by node id: `metadata_voters` of them, or three or one in a
+/// smaller cluster. They are in different racks if possible.
 pub(crate) fn voters(view: &MetadataView, dead: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let mut able: Vec<&Node> =
         view.nodes().iter().filter(|node| node.votes || (node.is_eligible() && !node.offline)).collect();

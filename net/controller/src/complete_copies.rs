@@ -1,5 +1,5 @@
-//! The definition of a complete copy, and the check that enough of them remain before the controller disowns a replica.
-//! The metadata cannot tell, because it lists an empty replica like any other.
+//! The definition of a complete copy, and the check that enough of them remain before the controller disowns
+//! a replica. The metadata cannot tell, because it lists an empty replica like any other.
 
 use crate::replica_reports::ReplicaReports;
 use flumen_engine::metadata::{Command, MetadataView, Partition, Replica};
@@ -39,8 +39,8 @@ fn disowns(command: &Command, view: &MetadataView, partition: &Partition, replic
     }
 }
 
-/// Whether the complete copies among some replicas are a majority of the voters. Each acknowledged record is on one of
-/// them then, even if they lag.
+/// Whether the complete copies among some replicas are a majority of the voters. Each acknowledged record is
+/// on one of them then, even if they lag.
 fn are_enough(remaining: &[&ReplicaReport]) -> bool {
     let complete = || remaining.iter().filter(|one| is_complete_copy(one, FIRST_INDEX));
     let are_majority =
@@ -77,8 +77,8 @@ pub(crate) async fn check_disowning<B: IoBackend>(
         .map(|(topic, one)| format!("{}/{}", topic.name, one.number));
     let remedy = match command {
         Command::Drive(_) => {
-            "mount the old drive and run `flumen drive retry`. If it is lost, run `flumen drive replace` with --accept-loss, \
-             which discards the records that only the old drive has"
+            "mount the old drive and run `flumen drive retry`. If it is lost, run `flumen drive replace` \
+             with --accept-loss, which discards the records that only the old drive has"
         }
         Command::ReplaceNode(_) => {
             "start the node on its old directory. If that is lost, see `flumen cluster recover`"
@@ -86,8 +86,8 @@ pub(crate) async fn check_disowning<B: IoBackend>(
         _ => "see `flumen cluster status`",
     };
     let message = format!(
-        "too few complete replicas would remain of these partitions ({} in all): {}; wait until the other nodes are online \
-         and in sync, or {remedy}",
+        "too few complete replicas would remain of these partitions ({} in all): {}; wait until the other \
+         nodes are online and in sync, or {remedy}",
         at_risk.len(),
         Vec::from_iter(names).join(", ")
     );

@@ -1,8 +1,9 @@
 //! The cluster controller: topic changes, admin operations, reassignments, balancing and forced recovery.
 //!
-//! [`ControllerService`] validates requests and commits them to the metadata Raft group, whose local replica is
-//! the engine's `Controller`. [`ReassignmentManager`] reconciles the cluster with that metadata, using the plans
-//! of the balancer. [`recover()`] restores a cluster that has lost its majority, and so has no controller.
+//! [`ControllerService`] validates requests and commits them to the metadata Raft group, whose local replica
+//! is the engine's `Controller`. [`ReassignmentManager`] reconciles the cluster with that metadata, using the
+//! plans of the balancer. [`recover()`] restores a cluster that has lost its majority, and so has no
+//! controller.
 #![forbid(unsafe_code)]
 
 mod admin_operations;

@@ -80,7 +80,8 @@ pub struct ReassignmentManager<B: IoBackend> {
 }
 
 impl<B: IoBackend> ReassignmentManager<B> {
-    /// A manager without a plan. The caller spawns [`ReassignmentManager::run`], on shard 0 of a cluster node.
+    /// A manager without a plan. The caller spawns [`ReassignmentManager::run`], on shard 0 of a cluster
+    /// node.
     pub fn new(router: Rc<Router<B>>, service: Rc<ControllerService<B>>) -> ReassignmentManager<B> {
         ReassignmentManager { router, service, state: PlanState::default() }
     }
@@ -302,7 +303,8 @@ impl<B: IoBackend> ReassignmentManager<B> {
         reassigning: &[&Partition],
         reports: &ReplicaReports,
     ) -> Result<()> {
-        // Steps are checked against committed metadata, so they could overwrite an operator's change that is in flight.
+        // Steps are checked against committed metadata, so they could overwrite an operator's change that is
+        // in flight.
         if Rc::strong_count(&self.service.uncommitted_changes) > 1 {
             return Ok(());
         }

@@ -11,8 +11,8 @@ use flumen_rpc::{Router, shutting_down};
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
-/// Handles the RPC requests for the controller. Shard 0 of every node has one; metadata changes succeed on the
-/// node that leads the metadata Raft group.
+/// Handles the RPC requests for the controller. Shard 0 of every node has one; metadata changes succeed on
+/// the node that leads the metadata Raft group.
 pub struct ControllerService<B: IoBackend> {
     pub(crate) shard: Rc<Shard<B>>,
     router: Weak<Router<B>>,

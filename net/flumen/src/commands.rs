@@ -1,4 +1,5 @@
-//! The subcommands that move records or work on a data directory. `flumen-cli` has those that administer a cluster.
+//! The subcommands that move records or work on a data directory. `flumen-cli` has those that administer a
+//! cluster.
 
 mod backup;
 mod bench;

@@ -1,5 +1,6 @@
-//! The code of the `flumen` binary: configuration, subcommands and the startup of a node. No other crate depends
-//! on it. It is a library because Cargo compiles a library beside its dependencies, and a binary only after them.
+//! The code of the `flumen` binary: configuration, subcommands and the startup of a node. No other crate
+//! depends on it. It is a library because Cargo compiles a library beside its dependencies, and a binary only
+//! after them.
 #![forbid(unsafe_code)]
 
 mod commands;

@@ -1,4 +1,5 @@
-//! `flumen tune`. The tuning crate does the work; this file completes its flags from the node's configuration.
+//! `flumen tune`. The tuning crate does the work; this file completes its flags from the node's
+//! configuration.
 
 use flumen_cli::exit::Exit;
 use flumen_cli::print;

@@ -3,7 +3,8 @@
 //! slow follower. `FLUMEN_CLUSTER_ROUNDS=90` extends the first test to ten minutes; `FLUMEN_CLUSTER_SEED`
 //! repeats a run's random choices.
 //!
-//! This is a separate test binary because it compares latencies, which the load of unrelated tests would distort.
+//! This is a separate test binary because it compares latencies, which the load of unrelated tests would
+//! distort.
 #![allow(clippy::unwrap_used, reason = "a test, helpers included")]
 
 mod common;

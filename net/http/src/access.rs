@@ -1,5 +1,5 @@
-//! TLS and logins on the HTTP port of a node with security. The rules are those of the other ports, except that
-//! health checks need neither TLS nor a login.
+//! TLS and logins on the HTTP port of a node with security. The rules are those of the other ports, except
+//! that health checks need neither TLS nor a login.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -64,7 +64,8 @@ impl Refusal {
             Refusal::Unverified => "the node cannot verify this login yet; retry, and see the node's log",
             Refusal::Plaintext => "this path needs TLS; use https on the same port",
             Refusal::NotLoggedIn => {
-                "this path needs a valid login: a client certificate, a user and password (Basic) or a token (Bearer)"
+                "this path needs a valid login: a client certificate, a user and password (Basic) or a token \
+                 (Bearer)"
             }
             Refusal::Denied => "this path needs Describe on the cluster; grant it with `flumen acl add`",
         }

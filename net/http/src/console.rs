@@ -1,7 +1,7 @@
 //! The web console: its files, and the checks that precede every request. It is read-only.
 //!
-//! It reads the cluster with the node's own credentials, so that all browsers share one sample. Each handler in
-//! `api.rs` therefore applies the ACLs of its [`Viewer`].
+//! It reads the cluster with the node's own credentials, so that all browsers share one sample. Each handler
+//! in `api.rs` therefore applies the ACLs of its [`Viewer`].
 
 mod api;
 mod inventory;
@@ -97,7 +97,8 @@ impl Console {
         self.groups.start_if_permanent(probe);
     }
 
-    /// Another site can point its own name at this address, and would then read the console through a visitor's browser.
+    /// Another site can point its own name at this address, and would then read the console through a
+    /// visitor's browser.
     fn accepts_host(&self, header: &str) -> bool {
         host_name(header).is_some_and(|host| {
             host.parse::<IpAddr>().is_ok() || self.hosts.iter().any(|known| known.eq_ignore_ascii_case(&host))
@@ -155,7 +156,8 @@ async fn route(
     if !console.accepts_host(header(HOST.as_str())) {
         return text(
             StatusCode::MISDIRECTED_REQUEST,
-            "the console does not know this host name; use the IP address, or add it to the setting console_hosts",
+            "the console does not know this host name; use the IP address, or add it to the setting \
+             console_hosts",
         );
     }
     let Some(path) = request.uri().path().strip_prefix(PREFIX) else {

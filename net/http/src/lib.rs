@@ -1,6 +1,6 @@
-//! The HTTP server: `/metrics`, `/healthz`, `/readyz`, `/clusterz`, `/restartz` and the web console. It runs on its
-//! own thread and runtime, off the data cores. The first three paths wake no core, and only the console reads
-//! records. docs/metrics.md describes the responses.
+//! The HTTP server: `/metrics`, `/healthz`, `/readyz`, `/clusterz`, `/restartz` and the web console. It runs
+//! on its own thread and runtime, off the data cores. The first three paths wake no core, and only the
+//! console reads records. docs/metrics.md describes the responses.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -110,7 +110,8 @@ impl HttpServer {
         std::thread::Builder::new()
             .name("http".to_owned())
             .spawn(move || {
-                // It shares the CPUs with the cores, and so do the console's threads, which inherit the priority.
+                // It shares the CPUs with the cores, and so do the console's threads, which inherit the
+                // priority.
                 let _ = flumen_io::lower_priority();
                 runtime.block_on(accept(listener, thread_state))
             })
@@ -216,7 +217,8 @@ impl HttpState {
                 console::handle(self, request, client).await
             }
             _ => {
-                let paths = "not found; the paths are /console/, /metrics, /healthz, /readyz, /clusterz and /restartz\n";
+                let paths = "not found; the paths are /console/, /metrics, /healthz, /readyz, /clusterz and \
+                    /restartz\n";
                 response(StatusCode::NOT_FOUND, TEXT, paths.into())
             }
         }
@@ -261,7 +263,8 @@ impl HttpState {
             || (has_credentials && self.authorize(request, client).await.is_ok())
     }
 
-    /// Runs the check of `flumen cluster check` against this node. The error is the reason why it could not run.
+    /// Runs the check of `flumen cluster check` against this node. The error is the reason why it could not
+    /// run.
     async fn check(&self, check_kind: Check, is_public: bool) -> std::result::Result<Verdict, String> {
         let probe = self.probe.get().ok_or("the node is starting")?.clone();
         let guard = self.checking.clone().lock_owned().await;

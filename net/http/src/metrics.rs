@@ -31,7 +31,8 @@ pub(super) use process::{Process, Usage};
 pub(super) use prometheus_text::CONTENT_TYPE;
 pub(super) use security::SecurityReport;
 
-/// Families that release 0.1.0 exported under another name: the documented name, the former one, and the former one's help text.
+/// Families that release 0.1.0 exported under another name: the documented name, the former one, and the
+/// former one's help text.
 const RENAMED: [(&str, &str, &str); 3] = [
     ("partitions_corrupt", "partitions_damaged", "Former name of flumen_partitions_corrupt"),
     ("segment_flush", "spread", "Former name of flumen_segment_flush_bytes_total"),

@@ -102,7 +102,8 @@ impl Scraper {
         Health { is_ready: missing.is_empty(), reasons: late.chain(self.problems()).collect() }
     }
 
-    /// Problems with which the node stays ready: it still serves what it can, and directs clients to other nodes.
+    /// Problems with which the node stays ready: it still serves what it can, and directs clients to other
+    /// nodes.
     fn problems(&self) -> Vec<String> {
         let shards = || self.reports.iter().flat_map(|core| &core.shards);
         let statuses = || shards().filter_map(|shard| shard.status.as_ref());

@@ -1,5 +1,6 @@
-//! The Kafka listener. It accepts connections on the first core and hands each to the core that will serve it. Only a
-//! secured node reads from a connection first, to tell TLS from plaintext and to run the TLS handshake.
+//! The Kafka listener. It accepts connections on the first core and hands each to the core that will serve
+//! it. Only a secured node reads from a connection first, to tell TLS from plaintext and to run the TLS
+//! handshake.
 
 use crate::connection::ClientState;
 use crate::setup::Setup;
@@ -23,8 +24,8 @@ use std::time::Duration;
 /// A Kafka connection in transit to a core, either new or migrating.
 pub type Arrival<Socket> = Handoff<Socket, ClientState>;
 
-/// Accepts connections until `is_closing`, while `open` is below the node's `connections_max`. `shard` is any shard of this
-/// core. `send` delivers each connection, along with its sequence number on this listener.
+/// Accepts connections until `is_closing`, while `open` is below the node's `connections_max`. `shard` is any
+/// shard of this core. `send` delivers each connection, along with its sequence number on this listener.
 pub async fn accept<B: IoBackend>(
     shard: Rc<Shard<B>>,
     listener: Rc<B::Listener>,
@@ -108,7 +109,8 @@ impl<B: IoBackend> Acceptor<B> {
         }));
     }
 
-    /// Finds out whether a client uses TLS, and runs the handshake if so. Also returns the plaintext that was read.
+    /// Finds out whether a client uses TLS, and runs the handshake if so. Also returns the plaintext that was
+    /// read.
     async fn establish(&self, socket: B::Stream) -> Option<(Link<B>, BytesMut)> {
         let (security, tls) = self.security.as_ref().zip(self.tls.as_ref())?;
         let is_enforcing =

@@ -1,6 +1,6 @@
-//! The state of one Kafka connection, on any core. As in Kafka, its requests are handled one at a time, which preserves the
-//! client's order; only Produce completes in the background, once its batches are durable. A connection may migrate to the
-//! core that owns its partitions, and never outlives its server.
+//! The state of one Kafka connection, on any core. As in Kafka, its requests are handled one at a time, which
+//! preserves the client's order; only Produce completes in the background, once its batches are durable. A
+//! connection may migrate to the core that owns its partitions, and never outlives its server.
 
 use crate::affinity::CoreAffinity;
 use crate::budget::{Budget, Reservation};
@@ -168,8 +168,8 @@ impl<B: IoBackend> Connection<B> {
         self.transport.responses().held_bytes() + self.writing_bytes.get()
     }
 
-    /// Backpressure: waits until the client has read enough of its responses. While the core is over its budget for unsent
-    /// responses, the client must read all of them.
+    /// Backpressure: waits until the client has read enough of its responses. While the core is over its
+    /// budget for unsent responses, the client must read all of them.
     pub(crate) async fn wait_for_capacity(&self) {
         let has_capacity = || {
             self.transport.has_capacity(self.context.shard().limits())

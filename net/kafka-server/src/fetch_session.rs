@@ -1,7 +1,7 @@
 //! Fetch sessions (KIP-227). A client lists its partitions once and afterwards only changes, and responses
 //! omit unchanged partitions. A connection has at most one session, which migrates with it; on another
-//! connection the client creates a new one. A client without sessions gets one without an id, which finds the changes
-//! between its full requests. No I/O.
+//! connection the client creates a new one. A client without sessions gets one without an id, which finds the
+//! changes between its full requests. No I/O.
 
 use bytes::Bytes;
 use flumen_kafka::fetch::{FetchPartition, FetchRequest, heads_bytes};
@@ -114,7 +114,8 @@ impl FetchSession {
         &self.listed
     }
 
-    /// Applies a full request. Of a partition that it names more than once, the last entry counts, as in Kafka.
+    /// Applies a full request. Of a partition that it names more than once, the last entry counts, as in
+    /// Kafka.
     pub(crate) fn replace(&mut self, version: i16, request: &FetchRequest) {
         let before = self.last_rank;
         self.version = version;

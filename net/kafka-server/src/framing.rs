@@ -1,5 +1,6 @@
-//! The framing of the Kafka protocol for the connection layer: each request and response follows its length. Small pieces of
-//! a response are copied into a shared buffer, while records stay slices of the log's buffers. No I/O.
+//! The framing of the Kafka protocol for the connection layer: each request and response follows its length.
+//! Small pieces of a response are copied into a shared buffer, while records stay slices of the log's
+//! buffers. No I/O.
 
 use bytes::Bytes;
 use flumen_connection::{Frame, Framing, SendBuffer};

@@ -70,8 +70,8 @@ impl<B: IoBackend> RequestContext<B> {
     }
 }
 
-/// Handles any request except Produce. `cold!` decodes the request, calls the handler, and encodes the response. A
-/// handler `in pieces` encodes its response itself, incrementally.
+/// Handles any request except Produce. `cold!` decodes the request, calls the handler, and encodes the
+/// response. A handler `in pieces` encodes its response itself, incrementally.
 pub(crate) async fn dispatch<B: IoBackend>(
     context: &RequestContext<B>,
     sessions: &Sessions<B>,
@@ -252,7 +252,8 @@ async fn wait_for_topic_deletion<B: IoBackend>(context: &RequestContext<B>, topi
     }
 }
 
-/// Draws the connection of a group member or a transactional producer towards shard 0, where the coordinators run.
+/// Draws the connection of a group member or a transactional producer towards shard 0, where the coordinators
+/// run.
 pub(crate) fn count_coordinator_request<B: IoBackend>(context: &RequestContext<B>, api: Api, bytes: usize) {
     let is_regular = matches!(
         api,

@@ -1,5 +1,5 @@
-//! SaslHandshake and SaslAuthenticate on a node with security. After version 0 of the handshake, the SASL messages follow
-//! their length without a request header, and a refusal has no response.
+//! SaslHandshake and SaslAuthenticate on a node with security. After version 0 of the handshake, the SASL
+//! messages follow their length without a request header, and a refusal has no response.
 
 use crate::connection::Connection;
 use bytes::Bytes;
@@ -14,7 +14,8 @@ use flumen_model::{Code, Error, Result};
 use flumen_sasl::Mechanism;
 use std::time::Duration;
 
-/// How long a connection stays open after a refusal. kafka-python loses a response that arrives together with the close.
+/// How long a connection stays open after a refusal. kafka-python loses a response that arrives together with
+/// the close.
 const REFUSAL_LINGER: Duration = Duration::from_millis(500);
 /// The maximum size of a SASL message without a request header.
 const BARE_MESSAGE_BYTES_MAX: usize = 64 * 1024 - LENGTH_BYTES;
@@ -24,7 +25,8 @@ pub(crate) fn next_bare_frame(received: &[u8]) -> Result<Frame<()>> {
     let Some(length) = received.first_chunk() else { return Ok(Frame::Partial { missing: 0 }) };
     let length = u32::from_be_bytes(*length) as usize;
     if length > BARE_MESSAGE_BYTES_MAX {
-        let message = "failed to authenticate: the SASL message is larger than 64 KiB; check the client's SASL settings";
+        let message = "failed to authenticate: the SASL message is larger than 64 KiB; check the client's \
+            SASL settings";
         return Err(Error::new(Code::AuthenticationFailed, message));
     }
     Ok(match (LENGTH_BYTES + length).saturating_sub(received.len()) {
@@ -63,7 +65,8 @@ impl<B: IoBackend> Connection<B> {
         let (response, result) =
             match self.context.access.login_step(self.context.router(), &request.auth_bytes).await {
                 Ok(step) => {
-                    // Version 0 cannot tell the lifetime. The session ends regardless, and the client reconnects.
+                    // Version 0 cannot tell the lifetime. The session ends regardless, and the client
+                    // reconnects.
                     let lifetime_ms = if header.version == 0 { 0 } else { step.session_lifetime_ms() as i64 };
                     (
                         response.with_session_lifetime_ms(lifetime_ms).with_auth_bytes(step.response.into()),

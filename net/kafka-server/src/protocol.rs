@@ -1,5 +1,5 @@
-//! The Kafka protocol's side of the connection layer: request headers, admission, dispatch, and the memory budget for large
-//! requests, which is reserved before their buffers are allocated.
+//! The Kafka protocol's side of the connection layer: request headers, admission, dispatch, and the memory
+//! budget for large requests, which is reserved before their buffers are allocated.
 
 use crate::budget::Reservation;
 use crate::connection::{ClientState, Connection};
@@ -20,8 +20,9 @@ use flumen_model::{Code, Error, Result};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A request larger than [`RECEIVE_BYTES`] reserves its memory once this much of it has arrived, so that a length field alone
-/// takes nothing from other clients. It need not wait if the previous request had at least half its size.
+/// A request larger than [`RECEIVE_BYTES`] reserves its memory once this much of it has arrived, so that a
+/// length field alone takes nothing from other clients. It need not wait if the previous request had at least
+/// half its size.
 const RESERVE_AFTER_BYTES: usize = RECEIVE_BYTES / 2;
 /// A request up to this size gets its whole buffer at once. A larger one's buffer grows as it arrives.
 const TRUSTED_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -32,8 +33,8 @@ const STALL_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct ReadState {
     /// The memory of the large request that is arriving.
     reservation: Option<Reservation>,
-    /// The size of the next receive buffer. It starts small: most connections send little, and a large buffer would cost more
-    /// than the data in it.
+    /// The size of the next receive buffer. It starts small: most connections send little, and a large buffer
+    /// would cost more than the data in it.
     buffer_bytes: usize,
     last_frame_bytes: usize,
     /// The next frame is a SASL message without a request header.
@@ -181,7 +182,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
         self.is_handling.get()
     }
 
-    /// A large request must arrive within the write stall limit, and must not pause while others wait for its memory.
+    /// A large request must arrive within the write stall limit, and must not pause while others wait for its
+    /// memory.
     fn sweep(&self, now: Mono, is_on_time: bool) -> bool {
         self.close_unless_admitted();
         let is_too_slow =
@@ -195,7 +197,11 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     fn on_timeout(&self) {
         let peer = self.context.peer;
-        tracing::info!(target: "flumen_kafka_server::server", %peer, "closed idle or stalled Kafka connection");
+        tracing::info!(
+            target: "flumen_kafka_server::server",
+            %peer,
+            "closed idle or stalled Kafka connection"
+        );
         self.count_closed(Code::Timeout);
     }
 
@@ -209,7 +215,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Handles one request. Produce is only submitted here, and accounts for its own memory until its response.
+    /// Handles one request. Produce is only submitted here, and accounts for its own memory until its
+    /// response.
     async fn handle_request(self: &Rc<Self>, mut frame: BytesMut, state: &mut ReadState) -> Result<()> {
         let reservation = state.reservation.take();
         // Logins are boxed to keep their state out of every connection's task.
@@ -248,8 +255,8 @@ impl<B: IoBackend> Connection<B> {
         if header.api == Api::Produce {
             return self.produce(header, frame, reservation).await;
         }
-        // JoinGroup releases its reservation early, because the members of a large group wait for each other. The coordinator
-        // limits the memory that it keeps for them.
+        // JoinGroup releases its reservation early, because the members of a large group wait for each other.
+        // The coordinator limits the memory that it keeps for them.
         let _reservation = reservation.filter(|_| header.api != Api::JoinGroup);
         let slot = self.reserve_response();
         count_coordinator_request(&self.context, header.api, frame.len());

@@ -46,14 +46,15 @@ impl<'a, B: IoBackend> ReplicaSelector<'a, B> {
         }
     }
 
-    /// The broker to send the consumer back to, if this follower cannot serve it. After an error, some clients would stay
-    /// here for as long as the leader does not change.
+    /// The broker to send the consumer back to, if this follower cannot serve it. After an error, some
+    /// clients would stay here for as long as the leader does not change.
     pub(crate) fn way_back(&self, raft_group: RaftGroupId, requested_epoch: i32) -> Option<i32> {
         let leaders = self.context.router().leaders();
         let known = leaders.of(raft_group)?;
         let leader = known.leader.map(|(node, _)| node).or(leaders.last_leader(raft_group))?;
         if !self.is_in_rack {
-            // If its follower becomes the leader, librdkafka can know that, and still stay with the former one.
+            // If its follower becomes the leader, librdkafka can know that, and still stay with the former
+            // one.
             let is_stranded = self.near.contains(&leader)
                 && known.leader.is_some()
                 && i64::from(requested_epoch) == i64::from(known.epoch);

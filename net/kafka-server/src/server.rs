@@ -37,7 +37,8 @@ pub struct Server<B: IoBackend> {
 }
 
 impl<B: IoBackend> Server<B> {
-    /// Creates a server without connections. `shard` is any shard of this core, and `send` delivers a connection to another core.
+    /// Creates a server without connections. `shard` is any shard of this core, and `send` delivers a
+    /// connection to another core.
     pub fn new(
         router: Rc<Router<B>>,
         shard: Rc<Shard<B>>,

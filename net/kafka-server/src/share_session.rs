@@ -32,7 +32,8 @@ pub(crate) struct ShareSession {
     pub(crate) holder: Holder,
     next_epoch: i32,
     pub(crate) partitions: BTreeSet<SharePartition>,
-    /// Partitions whose start offset is decided: by the group's settings, or because they were opened as added partitions.
+    /// Partitions whose start offset is decided: by the group's settings, or because they were opened as
+    /// added partitions.
     pub(crate) started: BTreeSet<SharePartition>,
     /// The number of fetches so far. Each starts at a different partition, so that a busy partition cannot
     /// starve the others.

@@ -1,5 +1,5 @@
-//! Kafka's throttling for byte rate quotas (KIP-219). A response is sent at once and carries the throttle time,
-//! and the connection reads no further request for that long.
+//! Kafka's throttling for byte rate quotas (KIP-219). A response is sent at once and carries the throttle
+//! time, and the connection reads no further request for that long.
 
 use crate::connection::Connection;
 use crate::context::RequestContext;
@@ -43,8 +43,9 @@ impl Throttle {
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Waits out the throttle time of the request that was just handled. The reader calls this after the request
-    /// has released its memory and before the next one reserves any, so the pause delays no other client.
+    /// Waits out the throttle time of the request that was just handled. The reader calls this after the
+    /// request has released its memory and before the next one reserves any, so the pause delays no other
+    /// client.
     pub(crate) async fn pause_if_throttled(&self) {
         if let Some((kind, ms)) = self.context.throttle.pause.take() {
             // Boxed to keep its state out of every connection's task.
@@ -75,8 +76,8 @@ impl<B: IoBackend> RequestContext<B> {
 
     /// The `throttle_time_ms` of a fetch that must come back empty, because its quota is used up.
     ///
-    /// A connection that has just paused is served anyway, and its next pause is longer. Otherwise the fastest
-    /// connection could take every byte of a shared quota, and the others would never get a record.
+    /// A connection that has just paused is served anyway, and its next pause is longer. Otherwise the
+    /// fastest connection could take every byte of a shared quota, and the others would never get a record.
     pub(crate) fn throttle_before_fetch(&self) -> Option<i32> {
         if self.throttle.has_waited_to_fetch.take() {
             return None;

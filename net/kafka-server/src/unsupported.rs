@@ -1,5 +1,5 @@
-//! The report of a client whose request is not supported. Kafka has no response for that, so the client sees only a closed
-//! connection.
+//! The report of a client whose request is not supported. Kafka has no response for that, so the client sees
+//! only a closed connection.
 
 use crate::context::RequestContext;
 use flumen_io::IoBackend;

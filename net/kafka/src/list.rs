@@ -1,5 +1,5 @@
-//! Response arrays that are encoded element by element. A decoded element takes many times its encoded size, and a request may
-//! cause millions of them, so a handler keeps only their bytes.
+//! Response arrays that are encoded element by element. A decoded element takes many times its encoded size,
+//! and a request may cause millions of them, so a handler keeps only their bytes.
 
 use crate::Header;
 use crate::request::{put_header, unencodable};

@@ -1,6 +1,6 @@
-//! The request versions that Kafka 3.9 serves and Kafka 4 has dropped (KIP-896), which the `kafka-protocol` crate lacks too.
-//! Each differs from the oldest current version in a few fields. So a request is rewritten into that version, and its
-//! response back, and the handlers need not know them.
+//! The request versions that Kafka 3.9 serves and Kafka 4 has dropped (KIP-896), which the `kafka-protocol`
+//! crate lacks too. Each differs from the oldest current version in a few fields. So a request is rewritten
+//! into that version, and its response back, and the handlers need not know them.
 
 use crate::reader::Reader;
 use crate::{Api, Header};

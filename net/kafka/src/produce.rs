@@ -117,8 +117,8 @@ pub struct ProducePartitionResult {
     pub leader: Option<CurrentLeader>,
 }
 
-/// Encodes a Produce response, without the length prefix. `endpoints` lists the leaders that it names. The response
-/// takes its memory from `spare`.
+/// Encodes a Produce response, without the length prefix. `endpoints` lists the leaders that it names. The
+/// response takes its memory from `spare`.
 pub fn encode_reply(
     header: Header,
     topics: &[(TopicRef, Vec<ProducePartitionResult>)],

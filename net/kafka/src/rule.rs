@@ -80,8 +80,8 @@ impl Rule {
 }
 
 impl Api {
-    /// The operation on the transactional id that a request names, in addition to [`Api::rule`]. For FindCoordinator and
-    /// InitProducerId it takes the place of that rule.
+    /// The operation on the transactional id that a request names, in addition to [`Api::rule`]. For
+    /// FindCoordinator and InitProducerId it takes the place of that rule.
     pub const fn on_transactional_id(self) -> Operation {
         match self {
             Api::FindCoordinator | Api::DescribeTransactions | Api::ListTransactions => Operation::Describe,

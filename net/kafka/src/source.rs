@@ -1,5 +1,6 @@
-//! The client's side of the requests that a mirror sends to its source. None of them changes the source. Responses are
-//! untrusted, so they are decoded here and not by the `kafka-protocol` crate, within the memory budget of a request.
+//! The client's side of the requests that a mirror sends to its source. None of them changes the source.
+//! Responses are untrusted, so they are decoded here and not by the `kafka-protocol` crate, within the memory
+//! budget of a request.
 
 mod cluster;
 mod groups;

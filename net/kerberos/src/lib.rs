@@ -1,5 +1,5 @@
-//! The validation of Kerberos tickets with MIT's GSSAPI library. It is loaded at run time, so neither the build nor a node
-//! without a keytab needs it.
+//! The validation of Kerberos tickets with MIT's GSSAPI library. It is loaded at run time, so neither the
+//! build nor a node without a keytab needs it.
 #![deny(unsafe_code)]
 
 #[allow(unsafe_code)]
@@ -17,11 +17,12 @@ const LIBRARY: &str = "libgssapi_krb5.so.2";
 const SYSTEM_ERRORS: std::ops::Range<i32> = 1..4096;
 /// The library's code for error 0 of RFC 4120.
 const PROTOCOL_ERRORS: i32 = -1_765_328_384;
-/// Kafka's clients retry only after a disconnect, and these errors pass: a ticket that is not yet valid, a supposed replay
-/// (KAFKA-7119), and a key version that has yet to reach the keytab.
+/// Kafka's clients retry only after a disconnect, and these errors pass: a ticket that is not yet valid, a
+/// supposed replay (KAFKA-7119), and a key version that has yet to reach the keytab.
 const RETRIABLE: [i32; 3] = [PROTOCOL_ERRORS + 33, PROTOCOL_ERRORS + 34, PROTOCOL_ERRORS + 44];
 
-/// Accepts the tickets for the keys in a keytab. It reads the file for each login, so a new one is in use at once.
+/// Accepts the tickets for the keys in a keytab. It reads the file for each login, so a new one is in use at
+/// once.
 pub struct Keytab {
     library: &'static Library,
     locations: Vec<(&'static CStr, CString)>,
@@ -54,8 +55,8 @@ impl Keytab {
 fn load(name: &str) -> Result<&'static Library> {
     Library::load(name).map_err(|error| {
         let message = format!(
-            "failed to load {name}, which kerberos_keytab needs: {error}; install libgssapi-krb5-2 (Debian) or \
-             krb5-libs (Red Hat)"
+            "failed to load {name}, which kerberos_keytab needs: {error}; install libgssapi-krb5-2 (Debian) \
+             or krb5-libs (Red Hat)"
         );
         Error::new(Code::InvalidSetting, message)
     })

@@ -1,4 +1,5 @@
-//! The binding of the GSSAPI functions (RFC 2744) that an acceptor needs. Each handle and buffer is released on drop.
+//! The binding of the GSSAPI functions (RFC 2744) that an acceptor needs. Each handle and buffer is released
+//! on drop.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::ptr::{null, null_mut};
@@ -45,8 +46,8 @@ macro_rules! functions {
 
         impl Library {
             pub(crate) fn load(name: &str) -> Result<&'static Library, libloading::Error> {
-                // SAFETY: the library's initializers have no preconditions, and the types are those of its headers.
-                // It is never unloaded, so the pointers stay valid.
+                // SAFETY: the library's initializers have no preconditions, and the types are those of its
+                // headers. It is never unloaded, so the pointers stay valid.
                 unsafe {
                     let loaded = Box::leak(Box::new(libloading::Library::new(name)?));
                     Ok(Box::leak(Box::new(Library { $($name: *loaded.get(stringify!($name))?,)* })))
@@ -145,7 +146,8 @@ impl Library {
         if buffer.value.is_null() {
             return Vec::new();
         }
-        // SAFETY: the library has allocated and written that many bytes, and nothing uses them after the release.
+        // SAFETY: the library has allocated and written that many bytes, and nothing uses them after the
+        // release.
         unsafe {
             let bytes = std::slice::from_raw_parts(buffer.value, buffer.length).to_vec();
             (self.gss_release_buffer)(&mut 0, &mut buffer);
@@ -153,7 +155,8 @@ impl Library {
         }
     }
 
-    /// The credentials for all keys in a keytab. A service name would make the library look the host up in DNS.
+    /// The credentials for all keys in a keytab. A service name would make the library look the host up in
+    /// DNS.
     pub(crate) fn credentials(&'static self, locations: &[(&CStr, CString)]) -> Result<Credentials, Failure> {
         let elements = Vec::from_iter(locations.iter().map(|(key, value)| [key.as_ptr(), value.as_ptr()]));
         let store = KeyValues { count: elements.len() as u32, elements: elements.as_ptr() };
@@ -178,7 +181,8 @@ impl Library {
     pub(crate) fn default_realm(&self) -> Option<String> {
         let mut context = null_mut();
         let mut realm = null_mut();
-        // SAFETY: each pointer is used only after the call that fills it has succeeded, and is then freed once.
+        // SAFETY: each pointer is used only after the call that fills it has succeeded, and is then freed
+        // once.
         unsafe {
             if (self.krb5_init_context)(&mut context) != 0 {
                 return None;
@@ -200,7 +204,8 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Also returns the token for the client. Kerberos needs one step, so a request for another one is a failure.
+    /// Also returns the token for the client. Kerberos needs one step, so a request for another one is a
+    /// failure.
     pub(crate) fn accept(&self, token: &[u8]) -> Result<(Context, Vec<u8>), Failure> {
         let library = self.library;
         let mut context = Context { library, raw: null_mut() };

@@ -1,4 +1,5 @@
-//! The commands that messages advise. An operator may paste them, so each names its mirror and topics, and what is lost.
+//! The commands that messages advise. An operator may paste them, so each names its mirror and topics, and
+//! what is lost.
 
 /// A command in backticks. The flags come last, so that a message that is cut short discards nothing.
 pub(crate) fn command(subcommand: &str, names: &[&str], flags: &str) -> String {
@@ -12,7 +13,8 @@ pub(crate) fn command(subcommand: &str, names: &[&str], flags: &str) -> String {
 pub(crate) fn delete(topic: &str) -> String {
     let command = command("topic delete", &[topic], "");
     format!(
-        "{command} in this cluster discards the copy, including the records that the source no longer has, and starts a new one"
+        "{command} in this cluster discards the copy, including the records that the source no longer has, \
+         and starts a new one"
     )
 }
 

@@ -1,4 +1,5 @@
-//! An operator's requests and their responses. They are JSON in the native protocol and in `flumen mirror --json`.
+//! An operator's requests and their responses. They are JSON in the native protocol and in
+//! `flumen mirror --json`.
 
 use flumen_engine::metadata::MetadataView;
 use flumen_model::{Code, Error, Result};
@@ -232,8 +233,8 @@ pub struct Progress {
     pub partitions_stopped: u64,
     /// The records here, in unpromoted partitions.
     pub records: u64,
-    /// The records that the source had beyond those when it last responded; `None` if that is unknown for a partition,
-    /// as while the gap of a forced promotion lies ahead.
+    /// The records that the source had beyond those when it last responded; `None` if that is unknown for a
+    /// partition, as while the gap of a forced promotion lies ahead.
     pub lag_records: Option<u64>,
     /// How long ago the copy was last complete.
     pub lag_ms: u64,
@@ -255,7 +256,8 @@ pub struct MirrorStatus {
     pub excluded_topic_patterns: Vec<String>,
     /// The patterns of the groups that it leaves out.
     pub excluded_group_patterns: Vec<String>,
-    /// The flags among `--drop-deleted-groups`, `--follow-acls` and `--follow-users` that are on, without their dashes.
+    /// The flags among `--drop-deleted-groups`, `--follow-acls` and `--follow-users` that are on, without
+    /// their dashes.
     pub options: Vec<String>,
     /// The sum over its topics.
     #[serde(flatten)]

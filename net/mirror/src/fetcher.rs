@@ -1,4 +1,5 @@
-//! A shard's fetcher. It keeps a copy for each mirrored partition that the shard leads, and carries out promotions.
+//! A shard's fetcher. It keeps a copy for each mirrored partition that the shard leads, and carries out
+//! promotions.
 
 mod batches;
 mod broker;
@@ -93,8 +94,8 @@ impl<B: IoBackend> Fetcher<B> {
         !partitions.is_empty()
     }
 
-    /// The next update repeats a promotion that fails. If the metadata already has it as complete, the partition has
-    /// lost its end, or was restored from before it.
+    /// The next update repeats a promotion that fails. If the metadata already has it as complete, the
+    /// partition has lost its end, or was restored from before it.
     fn promote(&self, partition: &Partition<B>, link: &MirrorLink) {
         let shard = &self.context.shard;
         let _ = shard.jobs().mirrors.with_log(partition, partition.leader_epoch().0, |log| {

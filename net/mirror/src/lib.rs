@@ -1,7 +1,10 @@
-//! Mirrors: they copy topics and committed offsets from Kafka or another Flumen cluster, and keep every offset.
+//! Mirrors: they copy topics and committed offsets from Kafka or another Flumen cluster, and keep every
+//! offset.
 //!
-//! - The `manager` runs on the controller. It follows the source's topics and groups, and decides on promotions.
-//! - The `fetcher` runs on every shard. It copies the partitions that the shard leads, as a `read_committed` consumer.
+//! - The `manager` runs on the controller. It follows the source's topics and groups, and decides on
+//!   promotions.
+//! - The `fetcher` runs on every shard. It copies the partitions that the shard leads, as a `read_committed`
+//!   consumer.
 //! - Both reach the source through `source`, and treat its responses as untrusted.
 
 #![forbid(unsafe_code)]

@@ -1,5 +1,5 @@
-//! The controller's part in mirrors: a manager for each, and the operators' requests. A manager keeps nothing that the
-//! next controller cannot find out again.
+//! The controller's part in mirrors: a manager for each, and the operators' requests. A manager keeps nothing
+//! that the next controller cannot find out again.
 
 mod acls;
 mod client;
@@ -34,7 +34,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use topics::TopicSync;
 
-/// The pause between two rounds over the source's topics and groups, and between two statuses for the metrics.
+/// The pause between two rounds over the source's topics and groups, and between two statuses for the
+/// metrics.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// ACLs and users follow once in this many rounds.
 const ROUNDS_PER_SECURITY: usize = 5;

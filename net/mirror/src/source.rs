@@ -79,7 +79,8 @@ pub(crate) fn check_code(code: i16, right: &str) -> Result<()> {
         )),
         codes::UNSTABLE_OFFSET_COMMIT => Err(Error::new(
             Code::NotReady,
-            "an open transaction at the source has offsets of it; stop its producer, and wait until it has ended",
+            "an open transaction at the source has offsets of it; stop its producer, and wait until it has \
+             ended",
         )),
         _ => Err(Error::new(Code::NotReady, format!("the source responds with {}", error_name(code)))),
     }
@@ -163,7 +164,8 @@ impl<B: IoBackend> Source<B> {
         Ok(metadata)
     }
 
-    /// Each call starts with the next address, because a broker that is cut off from its cluster has stale metadata.
+    /// Each call starts with the next address, because a broker that is cut off from its cluster has stale
+    /// metadata.
     pub(crate) async fn connect_to_any(&self) -> Result<Connection<B>> {
         let mut all = self.servers.clone();
         all.extend(self.brokers.borrow().values().filter(|address| !self.servers.contains(address)).cloned());
@@ -208,7 +210,8 @@ impl<B: IoBackend> Source<B> {
                 Some((mirror, expected)) => Err(Error::new(
                     Code::InvalidRequest,
                     format!(
-                        "it belongs to cluster {found:.64}, and not to {expected}; name brokers of that cluster with {}",
+                        "it belongs to cluster {found:.64}, and not to {expected}; name brokers of that \
+                         cluster with {}",
                         advice::command("mirror alter", &[mirror], "--from HOST:PORT")
                     ),
                 )),

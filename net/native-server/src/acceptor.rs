@@ -1,6 +1,7 @@
-//! The native listener and handshake. It accepts connections on one core, runs the TLS handshake if the node is secured and
-//! the client starts one, reads the Hello, and hands the link to the core of the requested shard. Until then a client gets
-//! little memory and little time. An enforcing node refuses plaintext only later, since the local token may log in over it.
+//! The native listener and handshake. It accepts connections on one core, runs the TLS handshake if the node
+//! is secured and the client starts one, reads the Hello, and hands the link to the core of the requested
+//! shard. Until then a client gets little memory and little time. An enforcing node refuses plaintext only
+//! later, since the local token may log in over it.
 
 use bytes::{Buf, BytesMut};
 use flumen_access::{NodeSecurity, Session};
@@ -23,7 +24,8 @@ use std::time::Duration;
 
 /// The size of the receive buffer during the handshake.
 const HANDSHAKE_BYTES: usize = 4096;
-/// At most this many clients over the connection limit are sent an error at a time. Others are closed without one.
+/// At most this many clients over the connection limit are sent an error at a time. Others are closed without
+/// one.
 const REJECTIONS_MAX: usize = 32;
 
 /// A connection in transit to its shard's core.
@@ -57,7 +59,8 @@ pub struct Acceptor<B: IoBackend> {
 }
 
 impl<B: IoBackend> Acceptor<B> {
-    /// Creates an acceptor. `open` counts the connections of the whole node, and `send` delivers one to its shard.
+    /// Creates an acceptor. `open` counts the connections of the whole node, and `send` delivers one to its
+    /// shard.
     pub fn new(
         shard: Rc<Shard<B>>,
         shards: u16,
@@ -84,7 +87,8 @@ impl<B: IoBackend> Acceptor<B> {
 
     /// Accepts connections until `is_closing`.
     pub async fn run(self: Rc<Self>, listener: Rc<B::Listener>, is_closing: impl Fn() -> bool) {
-        // An override that is too low survives a restart, so an operator on this machine must still get in to undo it.
+        // An override that is too low survives a restart, so an operator on this machine must still get in to
+        // undo it.
         let is_local =
             |client: std::net::IpAddr| client.is_loopback() || client == listener.local_addr().ip();
         let connections_max = |client| {
@@ -164,8 +168,8 @@ impl<B: IoBackend> Acceptor<B> {
         }));
     }
 
-    /// On a secured node, finds out whether a client uses TLS and runs the handshake if so. Also returns the plaintext that
-    /// was read. A silent client gets no error frame, since it may be about to start TLS.
+    /// On a secured node, finds out whether a client uses TLS and runs the handshake if so. Also returns the
+    /// plaintext that was read. A silent client gets no error frame, since it may be about to start TLS.
     async fn establish(&self, socket: B::Stream) -> Option<(Link<B>, BytesMut)> {
         let Some((security, tls)) = self.security.as_ref().zip(self.tls.as_ref()) else {
             return Some((Link::plain(socket), BytesMut::with_capacity(HANDSHAKE_BYTES)));
@@ -183,7 +187,8 @@ impl<B: IoBackend> Acceptor<B> {
         Some((link, BytesMut::with_capacity(HANDSHAKE_BYTES)))
     }
 
-    /// Reads and validates the Hello, which may start in `received`. Also returns the bytes that arrived after it.
+    /// Reads and validates the Hello, which may start in `received`. Also returns the bytes that arrived
+    /// after it.
     async fn read_hello(&self, stream: &Link<B>, mut received: BytesMut) -> Result<(Handshake, BytesMut)> {
         loop {
             if starts_tls(&received) {
@@ -193,8 +198,8 @@ impl<B: IoBackend> Acceptor<B> {
                 Opening::Hello { correlation, hello, bytes } => {
                     hello.negotiate()?;
                     if self.is_waiting.get() && hello.client_id != flumen_wire::RECOVERY_CLIENT_ID {
-                        let message = "this node is waiting for a majority of its cluster; start the other nodes, or \
-                                       see `flumen cluster recover` if they are lost";
+                        let message = "this node is waiting for a majority of its cluster; start the other \
+                            nodes, or see `flumen cluster recover` if they are lost";
                         return Err(Error::new(Code::NotReady, message));
                     }
                     received.advance(bytes);
@@ -236,7 +241,8 @@ impl<B: IoBackend> Acceptor<B> {
 
 fn limit_reached(connections_max: usize) -> Error {
     let message = format!(
-        "the node has reached its limit of {connections_max} connections; close some, or raise limits.connections_max"
+        "the node has reached its limit of {connections_max} connections; close some, or raise \
+         limits.connections_max"
     );
     Error::new(Code::LimitReached, message)
 }

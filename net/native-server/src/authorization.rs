@@ -1,5 +1,5 @@
-//! The rights that each request needs, and the ending of reads whose rights are revoked. Requests are checked here,
-//! before they are handled or forwarded, and before it is known whether their topic or group exists.
+//! The rights that each request needs, and the ending of reads whose rights are revoked. Requests are checked
+//! here, before they are handled or forwarded, and before it is known whether their topic or group exists.
 
 use crate::connection::{Connection, disconnected};
 use crate::context::RequestContext;
@@ -25,8 +25,9 @@ impl<B: IoBackend> Connection<B> {
         disconnected()
     }
 
-    /// After a change of rights, ends the subscriptions and waiting requests that have lost theirs, and releases such
-    /// workers' records. Until then they get no more records, but nothing else would notice on an idle partition.
+    /// After a change of rights, ends the subscriptions and waiting requests that have lost theirs, and
+    /// releases such workers' records. Until then they get no more records, but nothing else would notice on
+    /// an idle partition.
     pub(crate) fn end_revoked_reads(&self) {
         let version = self.context.access.version();
         if self.checked_version.replace(version) != version && !self.is_closed() {
@@ -38,8 +39,8 @@ impl<B: IoBackend> Connection<B> {
 }
 
 impl<B: IoBackend> RequestContext<B> {
-    /// The rule of every request kind; keep the table in `net/wire/FORMAT.md` in step. The match has no default, so
-    /// that a new kind does not compile without a rule.
+    /// The rule of every request kind; keep the table in `net/wire/FORMAT.md` in step. The match has no
+    /// default, so that a new kind does not compile without a rule.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn authorize(&self, request: &AnyRequest) -> Result<()> {
         use AnyRequest as R;
@@ -155,14 +156,16 @@ impl<B: IoBackend> RequestContext<B> {
         self.access.authorize_partition(Write, raft_group)
     }
 
-    /// The rule for sending records. It is repeated after every wait, in which the session may have ended too.
+    /// The rule for sending records. It is repeated after every wait, in which the session may have ended
+    /// too.
     #[inline]
     pub(crate) fn authorize_read(&self, raft_group: RaftGroupId) -> Result<()> {
         self.access.admit()?;
         self.access.authorize_partition(Read, raft_group)
     }
 
-    /// Workers consume as the group with their queue's name, so they need the rights of a member of that share group.
+    /// Workers consume as the group with their queue's name, so they need the rights of a member of that
+    /// share group.
     pub(crate) fn authorize_worker(&self, raft_groups: &[RaftGroupId]) -> Result<()> {
         if !self.access.is_enabled() {
             return Ok(());
@@ -222,13 +225,15 @@ impl<B: IoBackend> RequestContext<B> {
         }
         self.access.authorize(Write, Topic(&format!("{DEAD_LETTER_PREFIX}{topic}"))).map_err(|error| {
             let message = format!(
-                "a queue also needs Write on its dead-letter topic {DEAD_LETTER_PREFIX}{topic:.249}; grant it with `flumen acl add`"
+                "a queue also needs Write on its dead-letter topic {DEAD_LETTER_PREFIX}{topic:.249}; grant \
+                 it with `flumen acl add`"
             );
             Error::new(error.code, message)
         })
     }
 
-    /// Whether a list may include a topic. Naming a topic is an attempt to describe it, so that denial is audited.
+    /// Whether a list may include a topic. Naming a topic is an attempt to describe it, so that denial is
+    /// audited.
     pub(crate) fn may_describe(&self, topic: &str, is_named: bool) -> bool {
         match is_named {
             true => self.access.authorize(Describe, Topic(topic)).is_ok(),

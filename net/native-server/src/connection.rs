@@ -1,5 +1,5 @@
-//! The state of one native connection, on its shard's core: subscriptions, acquired queue records, and the memory that its
-//! requests hold. A connection never outlives its shard.
+//! The state of one native connection, on its shard's core: subscriptions, acquired queue records, and the
+//! memory that its requests hold. A connection never outlives its shard.
 
 use crate::context::RequestContext;
 use crate::framing::{PendingRequest, Response};
@@ -32,7 +32,8 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) backup_copy: BackupCopy,
     /// Wakes the pusher.
     pub(crate) pushable: Notify,
-    /// Wakes the tasks that wait on behalf of the client, when the connection closes or its rights may have changed.
+    /// Wakes the tasks that wait on behalf of the client, when the connection closes or its rights may have
+    /// changed.
     pub(crate) ended: Notify,
     /// The version of the security tables against which the waiting reads were last checked.
     pub(crate) checked_version: Cell<u64>,
@@ -133,7 +134,8 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Backpressure: waits while the client is not reading its responses, the journal is full, or too much is being forwarded.
+    /// Backpressure: waits while the client is not reading its responses, the journal is full, or too much is
+    /// being forwarded.
     pub(crate) async fn wait_for_capacity(&self, frame_bytes: usize) {
         while !self.has_capacity() && !self.is_closed() {
             self.context.shard.flush();
@@ -152,8 +154,9 @@ impl<B: IoBackend> Connection<B> {
             && self.running_bytes.get() < limits.reply_bytes_per_connection_max
     }
 
-    /// Runs `read` once there is capacity for the records that it may return, and passes it the milliseconds spent waiting. The
-    /// oldest request runs as soon as the output is below its limit; later ones run only if their reservation fits.
+    /// Runs `read` once there is capacity for the records that it may return, and passes it the milliseconds
+    /// spent waiting. The oldest request runs as soon as the output is below its limit; later ones run only
+    /// if their reservation fits.
     pub(crate) async fn read_with_capacity<T>(
         &self,
         slot: u64,

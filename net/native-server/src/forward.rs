@@ -104,8 +104,8 @@ impl<B: IoBackend> RequestContext<B> {
         }
     }
 
-    /// Like [`RequestContext::remote_leader`], for requests that carry records: a client that follows leaders is
-    /// redirected with `NotLeader`.
+    /// Like [`RequestContext::remote_leader`], for requests that carry records: a client that follows leaders
+    /// is redirected with `NotLeader`.
     pub(crate) fn remote_leader_or_redirect(&self, raft_group: RaftGroupId) -> Option<Result<ShardAddress>> {
         let leader = self.remote_leader(raft_group)?;
         Some(leader.and_then(|(node, shard)| match self.follows_leaders() {

@@ -1,5 +1,5 @@
-//! The framing of the native protocol for the connection layer. Produce responses are encoded directly into the send
-//! buffer; all others arrive as finished frames. No I/O.
+//! The framing of the native protocol for the connection layer. Produce responses are encoded directly into
+//! the send buffer; all others arrive as finished frames. No I/O.
 
 use bytes::{Bytes, BytesMut};
 use flumen_connection::{Frame, Framing, SendBuffer};

@@ -1,4 +1,5 @@
-//! The Authenticate request. It runs in the reader task, so requests that the client sent behind it wait for the login.
+//! The Authenticate request. It runs in the reader task, so requests that the client sent behind it wait for
+//! the login.
 
 use crate::connection::Connection;
 use bytes::{Bytes, BytesMut};
@@ -28,7 +29,8 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Unlike other requests, a login does not wait for the journal: an admin must get in when the disk is full.
+    /// Unlike other requests, a login does not wait for the journal: an admin must get in when the disk is
+    /// full.
     async fn wait_for_response_capacity(&self) {
         while !self.transport.has_capacity(self.context.shard.limits()) && !self.is_closed() {
             self.context.shard.flush();

@@ -1,5 +1,6 @@
-//! The Produce handler, the native hot path. It runs in the reader task and passes each batch from the receive buffer to the
-//! shard without copying it. The shard completes the response through [`AckSink`](flumen_engine::AckSink).
+//! The Produce handler, the native hot path. It runs in the reader task and passes each batch from the
+//! receive buffer to the shard without copying it. The shard completes the response through
+//! [`AckSink`](flumen_engine::AckSink).
 
 use crate::authorization::is_denial;
 use crate::connection::Connection;
@@ -18,8 +19,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 impl<B: IoBackend> Connection<B> {
-    /// Authorizes and validates the batch in `body`, waits for its quota and for capacity, and appends or forwards it.
-    /// An error closes the connection.
+    /// Authorizes and validates the batch in `body`, waits for its quota and for capacity, and appends or
+    /// forwards it. An error closes the connection.
     pub(crate) async fn handle_produce(self: &Rc<Self>, correlation: u32, body: &mut BytesMut) -> Result<()> {
         let head = AnyProduceHead::parse(body);
         let version = self.context.access.version();
@@ -44,7 +45,8 @@ impl<B: IoBackend> Connection<B> {
                 validated = Box::pin(self.validate(raft_group, &mut body[head.bytes()..])).await;
             }
         }
-        // Wait after the validation, which may yield: the capacity must still be there when the batch is proposed.
+        // Wait after the validation, which may yield: the capacity must still be there when the batch is
+        // proposed.
         self.wait_for_capacity(FRAME_HEADER_BYTES + body.len()).await;
         if let Ok(AnyProduceHead { raft_group, .. }) = head
             && self.context.access.version() != version
@@ -79,8 +81,8 @@ impl<B: IoBackend> Connection<B> {
         Ok(())
     }
 
-    /// Pauses the reader. A keepalive to an acks=0 producer that has finished would reset its connection, and discard
-    /// the batches that are still unread.
+    /// Pauses the reader. A keepalive to an acks=0 producer that has finished would reset its connection, and
+    /// discard the batches that are still unread.
     async fn throttle(&self, throttle_time: Duration, acks: flumen_wire::Acks) {
         let backend = self.context.shard.backend();
         let until = backend.now().plus(throttle_time);
@@ -91,7 +93,8 @@ impl<B: IoBackend> Connection<B> {
         self.transport.mark_active(backend.now());
     }
 
-    /// Validates a batch. If that has to wait, the earlier appends are flushed to the journal in the meantime.
+    /// Validates a batch. If that has to wait, the earlier appends are flushed to the journal in the
+    /// meantime.
     async fn validate(&self, raft_group: RaftGroupId, batch: &mut [u8]) -> Result<()> {
         let flush = async {
             self.context.shard.flush();

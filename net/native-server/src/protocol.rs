@@ -1,5 +1,5 @@
-//! The native protocol's side of the connection layer. All requests in the receive buffer are dispatched before the shard is
-//! flushed, so that the appends from one read share a journal write.
+//! The native protocol's side of the connection layer. All requests in the receive buffer are dispatched
+//! before the shard is flushed, so that the appends from one read share a journal write.
 
 use crate::acceptor::Handshake;
 use crate::connection::Connection;
@@ -14,7 +14,8 @@ use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The reader yields after this long, since one read may contain thousands of requests that each scan all partitions.
+/// The reader yields after this long, since one read may contain thousands of requests that each scan all
+/// partitions.
 const TIME_SLICE: Duration = Duration::from_micros(250);
 
 /// The `software` label of native clients in metrics.
@@ -107,7 +108,12 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     fn on_error(self: &Rc<Self>, error: &Error) -> AfterError {
         let peer = self.context.peer;
-        tracing::debug!(target: "flumen_net::reader", %peer, %error, "closed connection after a protocol error");
+        tracing::debug!(
+            target: "flumen_net::reader",
+            %peer,
+            %error,
+            "closed connection after a protocol error"
+        );
         self.end_subscriptions();
         self.send_closing_error(error);
         AfterError::Linger
@@ -154,7 +160,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Reports why the node closes the connection. The error belongs to no request, so it is sent as a failed Hello.
+    /// Reports why the node closes the connection. The error belongs to no request, so it is sent as a failed
+    /// Hello.
     fn send_closing_error(&self, error: &Error) {
         self.context.access.audit_closing(error);
         self.context.shard.metrics().native.closed(SOFTWARE, error.code);

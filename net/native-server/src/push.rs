@@ -287,7 +287,8 @@ impl<B: IoBackend> Connection<B> {
                 .end(&round, &self.context.shard.partition(round.raft_group).err().unwrap_or_else(moved));
         };
         if partition.has_transactions() || partition.remote().serves(round.from) {
-            // The shard's own fetch leaves out open and aborted transactions, and is retried while the object store is down.
+            // The shard's own fetch leaves out open and aborted transactions, and is retried while the object
+            // store is down.
             return self.push_from_leader(round, Ok((self.context.shard.node(), self.context.shard.id())));
         }
         match partition.read_tail(round.from, round.bytes_max.min(PUSH_BYTES_MAX), slices, ReadFrom::Leader) {

@@ -78,8 +78,8 @@ impl<B: IoBackend> Connection<B> {
         let revoked =
             (!acquired.is_empty()).then(|| self.context.authorize_worker(&[raft_group]).err()).flatten();
         let refusal = revoked.map(|error| (error, EngineVerdict::Return)).or_else(|| {
-            // Several batches are returned only if they all fit a frame, so this is a single batch that no native
-            // worker can receive. Release it, so that it does not block the head of the queue.
+            // Several batches are returned only if they all fit a frame, so this is a single batch that no
+            // native worker can receive. Release it, so that it does not block the head of the queue.
             frame::carried(&records).err().map(|error| (error, EngineVerdict::Release(None)))
         });
         if let Some((error, verdict)) = refusal {

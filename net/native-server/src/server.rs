@@ -1,4 +1,5 @@
-//! The native server of one shard. It completes the handshake of each connection that the acceptor hands over.
+//! The native server of one shard. It completes the handshake of each connection that the acceptor hands
+//! over.
 
 use crate::acceptor::{Handoff, Handshake};
 use crate::connection::Connection;
@@ -90,7 +91,8 @@ impl<B: IoBackend> flumen_connection::Server<Connection<B>> for Server<B> {
             node: self.status.node,
             server_version: self.status.version.to_string(),
         };
-        // Use a separate small buffer: a shared pack buffer is too large for a client that sends nothing else.
+        // Use a separate small buffer: a shared pack buffer is too large for a client that sends nothing
+        // else.
         let mut frame = BytesMut::new();
         encode_reply::<HelloRequest>(correlation, &reply, &mut frame);
         connection.send(|out| out.slice(frame.freeze()));

@@ -1,6 +1,6 @@
-//! Quota throttling. The native protocol has no throttle time for the client to honour, so the node pauses: the reader
-//! before an append, a fetch or acquire before its read, and the pusher after a push. Other requests are not delayed,
-//! unless they follow a paused one on the same connection.
+//! Quota throttling. The native protocol has no throttle time for the client to honour, so the node pauses:
+//! the reader before an append, a fetch or acquire before its read, and the pusher after a push. Other
+//! requests are not delayed, unless they follow a paused one on the same connection.
 
 use crate::connection::Connection;
 use crate::context::RequestContext;
@@ -17,8 +17,8 @@ const SLICE: Duration = Duration::from_secs(1);
 const READS_PER_SECOND: u64 = 8;
 
 impl<B: IoBackend> Connection<B> {
-    /// Waits until `until`, unless the quota changes or the connection closes. Sharers of the quota cannot extend the
-    /// wait, so they take turns. With `is_awaited`, the client is kept from timing out.
+    /// Waits until `until`, unless the quota changes or the connection closes. Sharers of the quota cannot
+    /// extend the wait, so they take turns. With `is_awaited`, the client is kept from timing out.
     pub(crate) async fn pause(&self, kind: QuotaKind, until: Mono, is_awaited: bool) {
         let backend = self.context.shard.backend();
         let slice = SLICE.as_nanos() as u64;

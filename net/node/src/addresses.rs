@@ -1,5 +1,5 @@
-//! Peer address resolution. A host name may have several addresses, and a node may have moved since the metadata last recorded
-//! its address. Every candidate is tried; the handshake verifies which node answers.
+//! Peer address resolution. A host name may have several addresses, and a node may have moved since the
+//! metadata last recorded its address. Every candidate is tried; the handshake verifies which node answers.
 
 use flumen_engine::metadata::{Address, MetadataView, Node};
 use flumen_model::{Code, Error, Kind, NodeId, Result};

@@ -220,7 +220,8 @@ fn warn_of_missing_majority() {
     );
 }
 
-/// Locks and opens the data directory. Everything that can prevent the start is checked before it is formatted.
+/// Locks and opens the data directory. Everything that can prevent the start is checked before it is
+/// formatted.
 async fn open_data_directory<B: IoBackend>(
     backend: &B,
     context: &NodeContext,

@@ -162,7 +162,10 @@ async fn form_cluster<B: IoBackend>(
         match identified {
             Ok(identified) => return Ok(identified),
             Err(error) if attempt.is_multiple_of(LOG_EVERY_ATTEMPTS) => {
-                tracing::info!(%error, "waiting for the other initial members; all must be online to form the cluster");
+                tracing::info!(
+                    %error,
+                    "waiting for the other initial members; all must be online to form the cluster"
+                );
             }
             Err(_) => {}
         }

@@ -115,8 +115,8 @@ pub async fn open_directory<B: IoBackend>(
     open_claimed(backend, config, lock, progress).await
 }
 
-/// Locks the directory for this node, and returns the names that were in it. An unsuitable directory is rejected
-/// and left unchanged.
+/// Locks the directory for this node, and returns the names that were in it. An unsuitable directory is
+/// rejected and left unchanged.
 ///
 /// # Errors
 /// The directory is in use, holds foreign files, or holds no node although `require_existing` is set.
@@ -325,7 +325,12 @@ pub(crate) async fn format<B: IoBackend>(
         created_ms: backend.wall_ms(),
         member: None,
     };
-    tracing::info!(data = %config.data.display(), shards = superblock.shards, journal_bytes, "formatting a new data directory");
+    tracing::info!(
+        data = %config.data.display(),
+        shards = superblock.shards,
+        journal_bytes,
+        "formatting a new data directory"
+    );
     let NodeConfig { data, limits, .. } = config;
     discard_extra_shards(backend, data, &superblock, limits).await?;
     let (superblock, _locks) = match data.all() {
@@ -345,7 +350,8 @@ pub(crate) async fn format<B: IoBackend>(
     Ok(superblock)
 }
 
-/// Removes the shards that an interrupted formatting or expansion left behind. A journal that was ever opened is an error.
+/// Removes the shards that an interrupted formatting or expansion left behind. A journal that was ever opened
+/// is an error.
 async fn discard_extra_shards<B: IoBackend>(
     backend: &B,
     data: &DataPaths,
@@ -384,7 +390,11 @@ async fn sync_ancestors<B: IoBackend>(backend: &B, data: &Path) -> Result<()> {
             // An ancestor that cannot be opened or fsynced at all was not modified by this node: a directory
             // that it created is on its parent's filesystem.
             Err(error) if is_fsync_unsupported(&error) => {
-                tracing::debug!(dir = %parent.display(), %error, "skipping the fsync of an ancestor of the data directory");
+                tracing::debug!(
+                    dir = %parent.display(),
+                    %error,
+                    "skipping the fsync of an ancestor of the data directory"
+                );
             }
             synced => synced.map_err(|error| failed("failed to fsync", parent, &error))?,
         }

@@ -1,5 +1,6 @@
-//! The heartbeats between nodes, which let all idle partitions quiesce. The first core exchanges them, and reports the
-//! results to all cores. It sends none while a core is stalled; the shards then monitor each other.
+//! The heartbeats between nodes, which let all idle partitions quiesce. The first core exchanges them, and
+//! reports the results to all cores. It sends none while a core is stalled; the shards then monitor each
+//! other.
 
 use crate::core_message::{Channels, CoreMessage};
 use crate::old_copies::{JournalProgress, OldCopyCheck};
@@ -110,8 +111,8 @@ impl<B: IoBackend> NodeHeartbeats<B> {
         }
     }
 
-    /// Starts the heartbeat timeout of each new peer, so that a peer that never connects counts as down. It does nothing
-    /// while the cluster still admits a release without heartbeats.
+    /// Starts the heartbeat timeout of each new peer, so that a peer that never connects counts as down. It
+    /// does nothing while the cluster still admits a release without heartbeats.
     fn expect_peers(&self, roster: &Roster, expected: &mut BTreeSet<NodeId>) {
         let earlier_features = Heartbeat::FEATURE - 1;
         if !roster.supports_required_features(earlier_features) {
@@ -131,7 +132,8 @@ impl<B: IoBackend> NodeHeartbeats<B> {
         peer.token = heartbeat.token;
         peer.heard_at = self.backend.now();
         let was_silent = peer.confirmed_at.is_none_or(|at| peer.heard_at.since(at) > SILENCE_MAX);
-        // Only the echo counts: a leader must notice that its followers no longer hear it before they elect another.
+        // Only the echo counts: a leader must notice that its followers no longer hear it before they elect
+        // another.
         let age = Duration::from_nanos(self.token().wrapping_sub(heartbeat.echo));
         if age <= ECHO_AGE_MAX {
             // The peer holds a token for up to an interval.

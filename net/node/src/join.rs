@@ -146,7 +146,8 @@ impl<B: IoBackend> InquiryHandler<B> {
             Some(_) if has_new_address && view.has_reassignments() => drop(shard.backend().spawn(join)),
             Some(_) => {}
         }
-        // A controller soon records all addresses. Until there is one, nodes that only know this one learn of each other here.
+        // A controller soon records all addresses. Until there is one, nodes that only know this one learn of
+        // each other here.
         Ok(InquiryResponse::Nodes(match shard.leader_of(RaftGroupId::METADATA) {
             Some(_) => MemberList::of(&controller.view()),
             None => peers.member_list_with_discovered(&controller.view()),
@@ -195,7 +196,11 @@ pub(crate) async fn request_admission<B: IoBackend>(
                 ));
             }
             Err(error) if attempt % LOG_EVERY_ATTEMPTS < cluster.join.len() => {
-                tracing::warn!(%at, %error, "failed to join the cluster, retrying; --join needs the --peer address of a running node");
+                tracing::warn!(
+                    %at,
+                    %error,
+                    "failed to join the cluster, retrying; --join needs the --peer address of a running node"
+                );
             }
             _ => {}
         }
@@ -251,7 +256,8 @@ impl<B: IoBackend> Inquirer<B> {
             let targets = self.targets(cluster, &shard, &view, turn);
             drop(shard);
             if !targets.is_empty() {
-                // In the background: an old address may drop packets, and must not delay the other candidates.
+                // In the background: an old address may drop packets, and must not delay the other
+                // candidates.
                 drop(self.backend.spawn(self.clone().inquire(targets[sent % targets.len()], view)));
                 sent += 1;
             }
@@ -328,8 +334,9 @@ impl<B: IoBackend> Inquirer<B> {
         let me = self.peers.roster().me().node.unwrap_or_default();
         let data = self.context.config.data.display();
         format!(
-            "node {me} was removed from its cluster; to reuse this machine, empty {data} and any further data \
-             directory, and start it with --join. After `flumen cluster recover`, they may have the only copy of lost records"
+            "node {me} was removed from its cluster; to reuse this machine, empty {data} and any further \
+             data directory, and start it with --join. After `flumen cluster recover`, they may have the \
+             only copy of lost records"
         )
     }
 }

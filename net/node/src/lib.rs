@@ -182,7 +182,8 @@ impl Handle {
         self.heartbeats[core].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The users, ACLs and mode, at most a heartbeat old. `None` without security, and until the node has them.
+    /// The users, ACLs and mode, at most a heartbeat old. `None` without security, and until the node has
+    /// them.
     pub fn security_tables(&self) -> Option<Arc<SecurityTables>> {
         self.security_tables.load_full()
     }

@@ -251,7 +251,8 @@ async fn propose_bootstrap<B: IoBackend>(
         let Superblock { directory_id, shards, .. } = *superblock;
         let init = Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now));
         let was_empty = matches!(shard.require_controller()?.commit(&init).await?, Outcome::Initialized);
-        // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has too.
+        // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has
+        // too.
         let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { Feature::Reassignments.bit() };
         // Nodes that join will store its topics and transactions.
         let in_use = Feature::Compaction.bit()
@@ -305,8 +306,8 @@ async fn propose_bootstrap<B: IoBackend>(
     shard.require_controller()?.commit(&Command::Init(init)).await.map(|_| ())
 }
 
-/// Turns on all features of a cluster that this node started with an empty directory, once it has three nodes. Does nothing if a
-/// node of another release joins before that.
+/// Turns on all features of a cluster that this node started with an empty directory, once it has three
+/// nodes. Does nothing if a node of another release joins before that.
 async fn finalize_when_grown<B: IoBackend>(backend: B, roster: Rc<Roster>, shard: Weak<Shard<B>>) {
     while let Some(shard) = shard.upgrade() {
         let view = shard.view();

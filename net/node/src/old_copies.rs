@@ -1,5 +1,5 @@
-//! The check that a member does not run on an old copy of its data, which has forgotten records and votes. Each node
-//! reports its journals' positions in its heartbeats, and the others return them when it restarts.
+//! The check that a member does not run on an old copy of its data, which has forgotten records and votes.
+//! Each node reports its journals' positions in its heartbeats, and the others return them when it restarts.
 
 mod positions;
 mod recent;
@@ -25,7 +25,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 const FILE: &str = "peer-positions.state";
-/// A running node saves positions that are this old, so that snapshots of all nodes need not be of the same instant.
+/// A running node saves positions that are this old, so that snapshots of all nodes need not be of the same
+/// instant.
 const SAVE_DELAY: Duration = Duration::from_secs(60);
 /// A start waits this long to reach a node of this release, and then this long for its confirmation.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(300);

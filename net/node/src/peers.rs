@@ -70,7 +70,8 @@ impl<B: IoBackend> PeerLinks<B> {
         router.connect_nodes(me, move |(node, shard), frame| links.send_request(node, shard, frame));
     }
 
-    /// Connects a shard of this core with those of other nodes. The links of shard 0 also carry the node's heartbeats.
+    /// Connects a shard of this core with those of other nodes. The links of shard 0 also carry the node's
+    /// heartbeats.
     pub(crate) fn connect(
         &self,
         backend: &B,
@@ -114,7 +115,8 @@ impl<B: IoBackend> PeerLinks<B> {
         }
     }
 
-    /// Records the address of a node that has just proven its identity, if it is a member and the metadata has another one.
+    /// Records the address of a node that has just proven its identity, if it is a member and the metadata
+    /// has another one.
     pub(crate) fn discover(
         &self,
         cluster: &ClusterConfig,
@@ -174,8 +176,8 @@ impl<B: IoBackend> PeerLinks<B> {
                     }
                     (true, own) => vec![own],
                     (false, _) => {
-                        // The current configuration may be newer than the address that the peer announced at its
-                        // last start, or older.
+                        // The current configuration may be newer than the address that the peer announced at
+                        // its last start, or older.
                         let known = cluster.members.get(&node).into_iter().chain(&address);
                         let candidates = discovered.get(node).into_iter().chain(known);
                         let mut all = Vec::new();

@@ -42,7 +42,11 @@ pub(crate) async fn run_disk_replacement<B: IoBackend>(
             if let Err(error) = replace_directory(&router, node, identity).await
                 && last_logged != error.message
             {
-                tracing::info!(node = node.0, %error, "failed to replace the data directory of a node; retrying");
+                tracing::info!(
+                    node = node.0,
+                    %error,
+                    "failed to replace the data directory of a node; retrying"
+                );
                 last_logged = error.message;
             }
         }
@@ -79,6 +83,10 @@ async fn replace_directory<B: IoBackend>(
     let Identity { directory, shards, batch_bytes_max, .. } = identity;
     let replace = Command::ReplaceNode(Member { id, directory, shards, batch_bytes_max });
     router.call_controller(ChangeMetadata(Box::new(replace))).await?;
-    tracing::warn!(node = id.0, %directory, "replaced the data directory of a node; re-replicating all its partitions");
+    tracing::warn!(
+        node = id.0,
+        %directory,
+        "replaced the data directory of a node; re-replicating all its partitions"
+    );
     Ok(())
 }

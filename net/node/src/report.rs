@@ -38,9 +38,11 @@ pub struct CoreReport {
     pub groups: Vec<GroupReport>,
     /// Their total number.
     pub groups_count: usize,
-    /// Partitions that these groups may read and that have no replica on this node, as their leaders describe them.
+    /// Partitions that these groups may read and that have no replica on this node, as their leaders describe
+    /// them.
     pub remote_partitions: Vec<PartitionEnd>,
-    /// The offset after the last committed record of the groups' partitions. Empty before the first transaction.
+    /// The offset after the last committed record of the groups' partitions. Empty before the first
+    /// transaction.
     pub committed_ends: Vec<((TopicId, PartitionNumber), Offset)>,
     /// The gaps in the partitions that groups consume.
     pub offset_gaps: BTreeMap<(TopicId, PartitionNumber), OffsetGaps>,

@@ -1,5 +1,6 @@
-//! The task that keeps the shards' retention policy current: it exchanges defaults and clocks with the other nodes, stores
-//! the result, and sends it to every shard. The decisions are those of [`RetentionCoordinator`].
+//! The task that keeps the shards' retention policy current: it exchanges defaults and clocks with the other
+//! nodes, stores the result, and sends it to every shard. The decisions are those of
+//! [`RetentionCoordinator`].
 
 use crate::assembly::NodeContext;
 use crate::core_message::{Channels, CoreMessage};
@@ -158,7 +159,10 @@ impl<B: IoBackend> RetentionTask<B> {
         match state_file::write(self.shard.backend(), &self.context.config.data, FILE, &bytes).await {
             Ok(()) => self.stored = (bytes, false),
             Err(error) if !std::mem::replace(&mut self.stored.1, true) => {
-                tracing::warn!(%error, "failed to store the retention defaults in the data directory; retrying");
+                tracing::warn!(
+                    %error,
+                    "failed to store the retention defaults in the data directory; retrying"
+                );
             }
             Err(_) => {}
         }
@@ -169,8 +173,8 @@ impl<B: IoBackend> RetentionTask<B> {
         for mismatch in mismatches.iter().filter(|mismatch| !self.logged_mismatches.contains(mismatch)) {
             tracing::warn!(
                 setting = mismatch.key,
-                "the nodes' configurations differ: {mismatch}; give all nodes the same value. Until then, retention deletes \
-                 only what every node allows"
+                "the nodes' configurations differ: {mismatch}; give all nodes the same value. Until then, \
+                 retention deletes only what every node allows"
             );
         }
         self.logged_mismatches = mismatches;
@@ -194,8 +198,8 @@ impl<B: IoBackend> RetentionTask<B> {
             if has_majority { 0 } else { self.rounds_without_majority.saturating_add(1) };
         if self.rounds_without_majority == ROUNDS_BEFORE_WARNING {
             tracing::warn!(
-                "deletion by age is paused because it needs the clocks of a majority of the nodes; start the offline nodes, or \
-                 remove them with `flumen cluster remove`"
+                "deletion by age is paused because it needs the clocks of a majority of the nodes; start the \
+                 offline nodes, or remove them with `flumen cluster remove`"
             );
         }
     }

@@ -1,7 +1,7 @@
 //! The security mode of a node, from before its metadata is readable until it stops.
 //!
-//! The mode is stored in the metadata. Until a node can read that, a marker file in its directory stands in. A
-//! new cluster enforces from its first moment, an existing one starts by observing, and a node that joins
+//! The mode is stored in the metadata. Until a node can read that, a marker file in its directory stands in.
+//! A new cluster enforces from its first moment, an existing one starts by observing, and a node that joins
 //! enforces until it has learned the mode of its cluster.
 
 pub(crate) mod marker;
@@ -56,8 +56,8 @@ impl fmt::Debug for SecurityConfig {
     }
 }
 
-/// Returns the marker of a locked directory with these file names. A directory that is about to be formatted is
-/// marked first, so that no crash leaves a new directory that passes for an existing one.
+/// Returns the marker of a locked directory with these file names. A directory that is about to be formatted
+/// is marked first, so that no crash leaves a new directory that passes for an existing one.
 ///
 /// # Errors
 /// The disk fails.
@@ -236,7 +236,8 @@ impl<B: IoBackend> ModeFollower<B> {
         Ok(())
     }
 
-    /// Starts to observe. That needs every node to support security, which a rolling upgrade must not wait for.
+    /// Starts to observe. That needs every node to support security, which a rolling upgrade must not wait
+    /// for.
     async fn initialize_in_background(self: &Rc<Self>) -> Result<()> {
         let backend = self.shard.backend();
         let has_failed = Rc::new(Cell::new(false));
@@ -262,7 +263,8 @@ impl<B: IoBackend> ModeFollower<B> {
             has_failed.set(true);
             if last_logged != error.message {
                 tracing::info!(%error,
-                    "failed to create the user admin through the controller; retrying until all nodes are online and upgraded");
+                    "failed to create the user admin through the controller; retrying until all nodes are \
+                     online and upgraded");
                 last_logged = error.message;
             }
             self.sleep(RETRY_INTERVAL).await?;

@@ -1,5 +1,5 @@
-//! The task that keeps the metadata's record of this node's shards current: their number after `flumen expand`, which
-//! of them are low on space, and which drives have failed or were replaced.
+//! The task that keeps the metadata's record of this node's shards current: their number after
+//! `flumen expand`, which of them are low on space, and which drives have failed or were replaced.
 
 use crate::DriveRecords;
 use crate::assembly::NodeContext;
@@ -50,7 +50,10 @@ impl<B: IoBackend> ShardReporter<B> {
             let result = self.report().await;
             is_current = result.is_ok();
             if let Some(error) = result.err().filter(|error| error.message != last_logged) {
-                tracing::warn!(%error, "failed to report this node's shards and drives to the controller; retrying");
+                tracing::warn!(
+                    %error,
+                    "failed to report this node's shards and drives to the controller; retrying"
+                );
                 last_logged = error.message;
             }
         }
@@ -70,7 +73,8 @@ impl<B: IoBackend> ShardReporter<B> {
         let node = self.shard.node();
         let state = records.state(index);
         let shards = Vec::from_iter(self.superblock.shards_in(index));
-        // A standalone node keeps its format until a drive is replaced. Its failed shards count as low on space.
+        // A standalone node keeps its format until a drive is replaced. Its failed shards count as low on
+        // space.
         let is_needed = view.is_cluster() || state.generation > 0;
         if !is_needed || shards.iter().all(|shard| view.drive((node, *shard)) == state) {
             return Ok(());
@@ -96,7 +100,11 @@ impl<B: IoBackend> ShardReporter<B> {
         let rebalances = known.shards < shards && self.shard.live().limits.auto_balance;
         let change = ShardsChange { node, directory, shards, low_on_space: low_on_space.clone(), rebalances };
         self.router.call_controller(ChangeMetadata(Box::new(Command::Shards(change)))).await?;
-        tracing::info!(shards, low_on_space = ?Vec::from_iter(low_on_space.iter().map(|shard| shard.0)), "updated this node's shards in the metadata");
+        tracing::info!(
+            shards,
+            low_on_space = ?Vec::from_iter(low_on_space.iter().map(|shard| shard.0)),
+            "updated this node's shards in the metadata"
+        );
         Ok(())
     }
 

@@ -28,8 +28,8 @@ use std::sync::{Arc, LazyLock};
 /// The admin's password on nodes with [`security`].
 pub const ADMIN_PASSWORD: &str = "password of admin";
 
-/// Security without TLS, whose random keys would make runs irreproducible; plain links count as TLS instead. Each
-/// start of a node needs its own.
+/// Security without TLS, whose random keys would make runs irreproducible; plain links count as TLS instead.
+/// Each start of a node needs its own.
 ///
 /// # Panics
 /// Never: the peer secret is long enough.

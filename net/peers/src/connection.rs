@@ -12,7 +12,8 @@ use std::rc::Rc;
 
 /// A frame up to this size gets its whole buffer at once.
 const TRUSTED_BYTES: usize = 2 << 20;
-/// The buffer has space for this many reads like the last one, so a link with only heartbeats keeps a small one.
+/// The buffer has space for this many reads like the last one, so a link with only heartbeats keeps a small
+/// one.
 const READS_PER_BUFFER: usize = 8;
 
 /// A peer connection's stream, with its activity flag and close reason.

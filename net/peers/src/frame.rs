@@ -162,7 +162,8 @@ fn header_of(kind: u16, body: &[Bytes]) -> Bytes {
 pub(crate) enum Next {
     /// This many more bytes are needed.
     NeedMore(usize),
-    /// A complete frame. [`ReceivedFrame::read`] verifies one with Raft messages; any other has a valid checksum.
+    /// A complete frame. [`ReceivedFrame::read`] verifies one with Raft messages; any other has a valid
+    /// checksum.
     Complete(ReceivedFrame),
 }
 
@@ -236,8 +237,8 @@ impl ReceivedFrame {
         Ok(())
     }
 
-    /// Decodes and verifies the messages, given the checksum of the header. One pass over a batch verifies both its
-    /// own checksum and its part of the frame's.
+    /// Decodes and verifies the messages, given the checksum of the header. One pass over a batch verifies
+    /// both its own checksum and its part of the frame's.
     fn decode(&self, crc: u32) -> Result<Vec<(RaftGroupId, Message)>> {
         let header = &self.header;
         let body = &self.body;

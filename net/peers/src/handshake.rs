@@ -208,7 +208,8 @@ pub(crate) async fn greet<B: IoBackend>(
     }
 }
 
-/// Two secured nodes never use plaintext, whatever made the caller fall back to it. The proofs cover both flags.
+/// Two secured nodes never use plaintext, whatever made the caller fall back to it. The proofs cover both
+/// flags.
 fn check_no_downgrade<B: IoBackend>(stream: &Link<B>, mine: &Greeting, theirs: &Greeting) -> Result<()> {
     if !stream.is_tls() && mine.is_secured() && theirs.is_secured() {
         return Err(closed("a TLS connection between two secured nodes was interrupted".into()));
@@ -361,7 +362,8 @@ fn printable(reason: &[u8]) -> String {
 fn wrong_secret(is_tls: bool) -> Error {
     refused(match is_tls {
         true => {
-            "the other node has another peer secret; give all nodes the same `peer-secret` in their --security folders"
+            "the other node has another peer secret; give all nodes the same `peer-secret` in their \
+             --security folders"
         }
         false => {
             "the other node has another secret, or none; give all nodes of the cluster the same secret file"

@@ -147,7 +147,12 @@ impl Link {
             }
             // Repeats of a reason would flood the log.
             if !logged.contains(&error.message) {
-                tracing::warn!(node = %self.node, shard = %self.shard, %error, "peer connection failed; retrying");
+                tracing::warn!(
+                    node = %self.node,
+                    shard = %self.shard,
+                    %error,
+                    "peer connection failed; retrying"
+                );
                 logged.truncate(REASONS_KEPT - 1);
                 logged.push_front(error.message);
             }
@@ -172,8 +177,8 @@ impl Link {
         }
     }
 
-    /// Runs one connection from its handshake until it fails. Returns `Ok` for a new attempt, after the idle timeout or at
-    /// shutdown.
+    /// Runs one connection from its handshake until it fails. Returns `Ok` for a new attempt, after the idle
+    /// timeout or at shutdown.
     async fn run_connection<B: IoBackend>(self: &Rc<Self>, links: &Rc<Links<B>>) -> Result<()> {
         let not_a_member = || {
             Error::new(Code::InvalidRequest, format!("node {} is not a member of this cluster", self.node))

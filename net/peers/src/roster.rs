@@ -152,7 +152,8 @@ impl Roster {
         }
     }
 
-    /// Moves on to a member's next address after a failed attempt. Returns whether the member is known to use the failed one.
+    /// Moves on to a member's next address after a failed attempt. Returns whether the member is known to use
+    /// the failed one.
     pub(crate) fn note_unreached(&self, node: NodeId, failed: SocketAddr) -> bool {
         let Some((Member { addresses, .. }, current)) = self.route(node) else { return false };
         let mut routes = self.routes.borrow_mut();
@@ -203,7 +204,8 @@ impl Roster {
         self.secret.is_some() || address.ip().to_canonical().is_loopback()
     }
 
-    /// Checks that an address may be bound or connected to. Without a secret or TLS, only loopback is allowed.
+    /// Checks that an address may be bound or connected to. Without a secret or TLS, only loopback is
+    /// allowed.
     ///
     /// # Errors
     /// The message explains how to set up a secret.

@@ -40,7 +40,8 @@ impl Secret {
             return Err(Error::new(Code::InvalidSetting, message));
         }
         if secret.contains(&0) {
-            let message = "the cluster secret file contains NUL bytes, as after a power loss; copy it from another node";
+            let message = "the cluster secret file contains NUL bytes, as after a power loss; copy it from \
+                another node";
             return Err(Error::new(Code::InvalidSetting, message));
         }
         Ok(Secret(secret.to_vec()))

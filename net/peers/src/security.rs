@@ -1,5 +1,5 @@
-//! Mutual TLS between nodes, and the plaintext connections that a secured node still allows while its cluster is being
-//! secured one node at a time.
+//! Mutual TLS between nodes, and the plaintext connections that a secured node still allows while its cluster
+//! is being secured one node at a time.
 
 use crate::connection::{PROCESS_EXITED, closed};
 use crate::greeting::refused;
@@ -30,7 +30,8 @@ impl PeerSecrets {
         Arc::new(PeerSecrets { all: ArcSwap::from_pointee(vec![own]), retirements: AtomicU64::new(0) })
     }
 
-    /// Uses other secrets from now on. The end of a rotation closes the open links, which may rest on the old secret.
+    /// Uses other secrets from now on. The end of a rotation closes the open links, which may rest on the old
+    /// secret.
     pub fn replace(&self, own: Secret, accepted: Vec<Secret>) {
         let (old, new) = (self.all.load_full(), [vec![own], accepted].concat());
         let ends_rotation = old[0] == new[0] && old.iter().any(|secret| !new.contains(secret));
@@ -86,8 +87,8 @@ impl fmt::Debug for PeerSecurity {
     }
 }
 
-/// Connects to a node. A secured node tries TLS first. A node without security closes that connection at its first
-/// byte; only then, and never after a rejected certificate, does plaintext follow.
+/// Connects to a node. A secured node tries TLS first. A node without security closes that connection at its
+/// first byte; only then, and never after a rejected certificate, does plaintext follow.
 pub(crate) async fn connect<B: IoBackend>(
     backend: &B,
     roster: &Roster,
@@ -117,8 +118,8 @@ async fn connect_socket<B: IoBackend>(backend: &B, address: SocketAddr) -> Resul
     })
 }
 
-/// Runs the TLS handshake of an accepted connection, if this node is secured and the caller starts one. Also returns the
-/// plaintext that was read to find that out.
+/// Runs the TLS handshake of an accepted connection, if this node is secured and the caller starts one. Also
+/// returns the plaintext that was read to find that out.
 pub(crate) async fn accept<B: IoBackend>(
     backend: &B,
     roster: &Roster,
@@ -149,8 +150,8 @@ pub(crate) fn check_plaintext(roster: &Roster, address: SocketAddr) -> Result<()
     Ok(())
 }
 
-/// The keys of the proofs on a link, this node's own first. Over TLS they depend on the session, so that the holder of
-/// some certificate of the CA cannot relay the proofs between two nodes.
+/// The keys of the proofs on a link, this node's own first. Over TLS they depend on the session, so that the
+/// holder of some certificate of the CA cannot relay the proofs between two nodes.
 pub(crate) fn secrets_of<B: IoBackend>(roster: &Roster, link: &Link<B>) -> Vec<Option<Secret>> {
     match roster.security().zip(link.channel_binding()) {
         Some((security, binding)) => {

@@ -1,6 +1,6 @@
 //! The node's entry points for the real I/O backends. The node is generic over its backend, so the crate that
-//! names one compiles all of the node's machine code. That happens here, and a change of a subcommand does not
-//! repeat it.
+//! names one compiles all of the node's machine code. That happens here, and a change of a subcommand does
+//! not repeat it.
 //!
 //! Every public function must therefore be `#[inline(never)]`, and neither generic nor `async`. Otherwise its
 //! caller compiles it.

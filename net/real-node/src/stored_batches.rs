@@ -1,4 +1,5 @@
-//! A reader of all records in a stopped node's directory, with which `flumen bench cluster` compares replicas.
+//! A reader of all records in a stopped node's directory, with which `flumen bench cluster` compares
+//! replicas.
 
 use bytes::Bytes;
 use flumen_engine::inspect;

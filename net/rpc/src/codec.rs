@@ -123,7 +123,8 @@ macro_rules! kinds {
                     $($number => AnyRequest::$name(Codec::decode(frame)?),)*
                     $($question_number => AnyRequest::Groups(AnyGroupRequest::$question(Codec::decode(frame)?)),)*
                     kind => {
-                        let message = format!("this node does not support RPC requests of kind {kind}; upgrade it");
+                        let message = format!("this node does not support RPC requests of kind {kind}; \
+                            upgrade it");
                         return Err(Error::new(Code::Unsupported, message));
                     }
                 })

@@ -44,7 +44,8 @@ pub struct FetchBounds {
 }
 
 impl<B: IoBackend> Router<B> {
-    /// Fetches partitions of one shard of this node, which does the waiting. The results are in the order of `parts`.
+    /// Fetches partitions of one shard of this node, which does the waiting. The results are in the order of
+    /// `parts`.
     pub async fn fetch_from(
         &self,
         shard: ShardId,

@@ -21,8 +21,8 @@ pub trait RequestHandler<B: IoBackend> {
     /// are queued, and fetches are registered.
     fn handle(self: Rc<Self>, request: AnyRequest) -> PendingResponse<B>;
 
-    /// Proposes a batch, after all that were passed here or to [`RequestHandler::handle`] before. The sink may get its result
-    /// before this returns.
+    /// Proposes a batch, after all that were passed here or to [`RequestHandler::handle`] before. The sink
+    /// may get its result before this returns.
     fn propose(&self, proposal: Proposal);
 
     /// Rejects further appends and completes all waiting fetches.

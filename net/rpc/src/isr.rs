@@ -1,6 +1,7 @@
-//! ISR propagation. Only a partition's leader knows which replicas are in sync, but every node answers Kafka's Metadata
-//! requests. So each node scans the partitions that it leads, long-polls the other nodes for their results, and sends the union
-//! to its cores. Only out-of-sync replicas are listed: a healthy cluster exchanges nothing.
+//! ISR propagation. Only a partition's leader knows which replicas are in sync, but every node answers
+//! Kafka's Metadata requests. So each node scans the partitions that it leads, long-polls the other nodes for
+//! their results, and sends the union to its cores. Only out-of-sync replicas are listed: a healthy cluster
+//! exchanges nothing.
 
 use crate::router::{CONTROLLER, Router};
 use flumen_engine::Shard;
@@ -58,7 +59,8 @@ impl IsrReports {
     }
 }
 
-/// A replica leaves or rejoins the ISR when two successive scans agree, so an election or a new topic does not make it flap.
+/// A replica leaves or rejoins the ISR when two successive scans agree, so an election or a new topic does
+/// not make it flap.
 fn debounce(reported: &Replicas, previous: &Replicas, current: &Replicas) -> Replicas {
     let unconfirmed = previous.symmetric_difference(current).filter(|replica| reported.contains(replica));
     previous.intersection(current).chain(unconfirmed).copied().collect()
@@ -91,7 +93,8 @@ impl<B: IoBackend> Router<B> {
     async fn poll_isr(self: Rc<Self>, node: NodeId, shard: Rc<Shard<B>>) {
         let mut version = 0;
         while !self.is_closed() && shard.view().node(node).is_some() {
-            // The report of an unreachable node is dropped: its partitions get other leaders, which report again.
+            // The report of an unreachable node is dropped: its partitions get other leaders, which report
+            // again.
             let report = self.call_node(node, CONTROLLER, OutOfSync::Node(version)).await.unwrap_or_default();
             version = report.version;
             self.store_isr_report(node, report.replicas.into_iter().collect());

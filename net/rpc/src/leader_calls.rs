@@ -1,4 +1,5 @@
-//! A request to the leaders of many partitions, for a result that is useful even if some leaders do not respond.
+//! A request to the leaders of many partitions, for a result that is useful even if some leaders do not
+//! respond.
 
 use crate::request::Request;
 use crate::router::Router;
@@ -28,8 +29,8 @@ impl<B: IoBackend> Router<B> {
         timeout(self.backend(), limit, self.call_node(node, shard, request)).await.map_err(|_| silent())?
     }
 
-    /// Sends one request to each shard that leads some of the partitions. It leaves out those without a known leader, and
-    /// those whose leader has not responded in time.
+    /// Sends one request to each shard that leads some of the partitions. It leaves out those without a known
+    /// leader, and those whose leader has not responded in time.
     pub async fn call_known_leaders<T: 'static, R: Request<Response = Vec<Result<T>>>>(
         &self,
         view: &MetadataView,

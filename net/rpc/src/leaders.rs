@@ -60,7 +60,8 @@ impl Leaders {
         newest(self.known.borrow().get(&raft_group)?)
     }
 
-    /// Whether this node has known no leader of a Raft group for longer than an election takes. Other nodes may know one.
+    /// Whether this node has known no leader of a Raft group for longer than an election takes. Other nodes
+    /// may know one.
     pub fn is_unreachable(&self, raft_group: RaftGroupId) -> bool {
         let leaderless = self.leaderless.borrow().get(&raft_group).copied();
         leaderless.zip(self.clock.get()).is_some_and(|(one, now)| now().since(one.since) > ELECTION_TIME_MAX)
@@ -73,8 +74,8 @@ impl Leaders {
         leaderless.zip(self.clock.get()).is_some_and(|(one, now)| now().since(one.since) < SUCCESSOR_WAIT)
     }
 
-    /// Waits briefly until some Raft groups have leaders, on other nodes than `except`. A client that is told of no
-    /// leader backs off for much longer.
+    /// Waits briefly until some Raft groups have leaders, on other nodes than `except`. A client that is told
+    /// of no leader backs off for much longer.
     pub async fn wait_for_successors(
         &self,
         backend: &impl IoBackend,

@@ -2,8 +2,9 @@
 //!
 //! A request is a plain value whose type determines its response. A core's [`Router`] passes it to a local
 //! [`RequestHandler`], or sends it to the core that owns the shard, on this node or another. The router does
-//! not depend on the transport, and cores share nothing but messages. The handlers are in `flumen-service` and
-//! `flumen-controller`. This crate speaks no client protocol; `FORMAT.md` specifies the frames between nodes.
+//! not depend on the transport, and cores share nothing but messages. The handlers are in `flumen-service`
+//! and `flumen-controller`. This crate speaks no client protocol; `FORMAT.md` specifies the frames between
+//! nodes.
 #![forbid(unsafe_code)]
 
 mod channels;

@@ -58,7 +58,8 @@ pub struct ReadFinishedJobs {
     pub before: Offset,
 }
 
-/// Stores the jobs that the source of a mirrored queue has finished. The response is that of [`FinishedPage::store`].
+/// Stores the jobs that the source of a mirrored queue has finished. The response is that of
+/// [`FinishedPage::store`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct StoreFinishedJobs {
     /// The partition.

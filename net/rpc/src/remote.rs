@@ -145,8 +145,8 @@ impl<B: IoBackend> Router<B> {
         }
     }
 
-    /// Like [`Router::call_node`], but retries [`Code::NotReady`] for two seconds. The link to a node that has
-    /// just restarted may still be in its reconnect backoff. The request must be idempotent.
+    /// Like [`Router::call_node`], but retries [`Code::NotReady`] for two seconds. The link to a node that
+    /// has just restarted may still be in its reconnect backoff. The request must be idempotent.
     ///
     /// # Errors
     /// Those of [`Router::call_node`].
@@ -277,7 +277,8 @@ impl<B: IoBackend> Router<B> {
         })
     }
 
-    /// Waits for a call to a leader. A frozen one keeps its connection for seconds after its successor was elected.
+    /// Waits for a call to a leader. A frozen one keeps its connection for seconds after its successor was
+    /// elected.
     async fn leader_outcome(&self, raft_group: RaftGroupId, node: NodeId, call: Call) -> CallOutcome {
         if let Call::Local(_) = call {
             return call.outcome().await;
@@ -364,8 +365,8 @@ impl<B: IoBackend> Router<B> {
     }
 }
 
-/// A node that does not support a request calls itself "this node", in every release. An operator who reads that in
-/// the caller's log would upgrade the wrong node.
+/// A node that does not support a request calls itself "this node", in every release. An operator who reads
+/// that in the caller's log would upgrade the wrong node.
 fn name_older_node(mut error: Error, node: NodeId) -> Error {
     if error.code == Code::Unsupported {
         error.message = error.message.replace("this node", &format!("node {node}"));

@@ -1,6 +1,7 @@
 //! The RPC requests and their responses: plain values that can be sent between cores and nodes. Each request
 //! type determines its response type. Errors are the engine's, and each protocol maps their codes to its own.
-//! A new request needs a row in the table below, a kind number in `codec.rs` and a handler in `flumen-service`.
+//! A new request needs a row in the table below, a kind number in `codec.rs` and a handler in
+//! `flumen-service`.
 
 use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
 use crate::compaction::{Compact, DescribeCompaction};
@@ -76,7 +77,8 @@ pub struct Fetch {
     /// The fetch completes before `wait` is over once it has this many bytes.
     pub bytes_min: usize,
     /// Other shards of the caller's node contribute to the same response. An oversized batch may then not
-    /// fit, and the shard reports each partition's next change: see [`WatchedFetches`](crate::WatchedFetches).
+    /// fit, and the shard reports each partition's next change: see
+    /// [`WatchedFetches`](crate::WatchedFetches).
     pub is_multi_shard: bool,
     /// The maximum time to wait for `bytes_min`.
     pub wait: Duration,
@@ -112,7 +114,8 @@ pub enum FetchSource {
     Leader,
     /// This one, also if it follows.
     AnyReplica,
-    /// The follower on that node. The leader only validates the offset, unless that is above the high watermark.
+    /// The follower on that node. The leader only validates the offset, unless that is above the high
+    /// watermark.
     Redirect(NodeId),
 }
 
@@ -285,8 +288,8 @@ pub struct CompactedRecords {
     pub is_backup: bool,
 }
 
-/// Sets or renews a backup's hold on a shard's records. The response has the disk's free and total bytes if it was too
-/// full for the hold.
+/// Sets or renews a backup's hold on a shard's records. The response has the disk's free and total bytes if
+/// it was too full for the hold.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct HoldRecords {
     /// The backup run.

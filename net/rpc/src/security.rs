@@ -4,8 +4,8 @@ use flumen_engine::security::SecurityChange;
 use flumen_model::security::Acl;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Commits a security change that the caller has authorized. Responds when every core of the controller's node
-/// has applied it.
+/// Commits a security change that the caller has authorized. Responds when every core of the controller's
+/// node has applied it.
 #[derive(Clone, Debug)]
 pub struct ChangeSecurity(pub SecurityChange);
 

@@ -5,8 +5,8 @@ use flumen_model::node::transactions::{Decision, ProducerEpoch, TransactionNumbe
 use flumen_model::{PartitionNumber, RaftGroupId, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Gives a transactional id a new producer epoch, and aborts its transaction. Responds once all markers of the id's
-/// earlier transactions are written.
+/// Gives a transactional id a new producer epoch, and aborts its transaction. Responds once all markers of
+/// the id's earlier transactions are written.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct InitTransactions {
     /// The transactional id.
@@ -17,8 +17,8 @@ pub struct InitTransactions {
     pub current: Option<ProducerEpoch>,
 }
 
-/// Adds partitions to a producer's transaction, which begins if needed. Responds once they have the markers of the
-/// producer's earlier transactions.
+/// Adds partitions to a producer's transaction, which begins if needed. Responds once they have the markers
+/// of the producer's earlier transactions.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct AddToTransaction {
     /// The transactional id. A native batch has only a producer id.
@@ -31,8 +31,8 @@ pub struct AddToTransaction {
     pub verify_only: bool,
 }
 
-/// Prepares the partitions that a shard leads for a producer's transactional batches. The shard passes the request
-/// to the coordinator for those in which the transaction is not open yet.
+/// Prepares the partitions that a shard leads for a producer's transactional batches. The shard passes the
+/// request to the coordinator for those in which the transaction is not open yet.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct JoinTransaction(pub AddToTransaction);
 
@@ -49,8 +49,8 @@ pub struct StageOffsets {
     pub offsets: CommitOffsets,
 }
 
-/// Commits or aborts a producer's transaction. Responds with the producer of the next one, once the decision is
-/// durable and before the markers are.
+/// Commits or aborts a producer's transaction. Responds with the producer of the next one, once the decision
+/// is durable and before the markers are.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct EndTransaction {
     /// The transactional id.
@@ -93,8 +93,8 @@ pub struct FetchStableOffsets(pub FetchOffsets);
 /// The committed offsets, and the partitions in which an ongoing transaction may change them.
 pub type StableOffsets = (Vec<CommittedOffset>, Vec<(TopicId, PartitionNumber)>);
 
-/// Holds back the markers of new decisions for at most this many milliseconds, while a backup takes its snapshots.
-/// The response identifies the hold.
+/// Holds back the markers of new decisions for at most this many milliseconds, while a backup takes its
+/// snapshots. The response identifies the hold.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct HoldMarkers(pub u64);
 

@@ -1,5 +1,6 @@
-//! The partitions that one client fetches. A shard watches each partition that it has read, also between requests, and
-//! reports its next change once. So a fetch waits on the client's core, and visits only the partitions that changed or lag.
+//! The partitions that one client fetches. A shard watches each partition that it has read, also between
+//! requests, and reports its next change once. So a fetch waits on the client's core, and visits only the
+//! partitions that changed or lag.
 
 use crate::fetch::{FetchBounds, FetchId, REFUSED_WAIT, fetch_deadline};
 use crate::request::{CompleteFetch, Fetch, FetchPart, FetchSource, FetchedPart};
@@ -160,8 +161,8 @@ impl<B: IoBackend> WatchedFetches<B> {
         }
     }
 
-    /// Fetches the partitions, the lowest `rank` of a key first. One without a result is as its last result has
-    /// described it, and has no records.
+    /// Fetches the partitions, the lowest `rank` of a key first. One without a result is as its last result
+    /// has described it, and has no records.
     pub async fn fetch(
         &mut self,
         bounds: FetchBounds,
@@ -326,8 +327,8 @@ impl<B: IoBackend> Drop for WatchedFetches<B> {
     }
 }
 
-/// The size limits of a shard without a backlog, and of one with a backlog. They do not depend on which shards have new
-/// records, because data that was read ahead for one limit is read again for a smaller one.
+/// The size limits of a shard without a backlog, and of one with a backlog. They do not depend on which
+/// shards have new records, because data that was read ahead for one limit is read again for a smaller one.
 fn shares(bytes_max: usize, shards: usize, lagging: usize) -> [usize; 2] {
     let other = bytes_max / shards.max(1) / if lagging > 0 { 2 } else { 1 };
     [other, (bytes_max - other * (shards - lagging)) / lagging.max(1)]

@@ -1,5 +1,5 @@
-//! The messages of OAUTHBEARER. A server rejects a token in two steps: it sends [`REJECTION`], and fails the login
-//! after the client's acknowledgement.
+//! The messages of OAUTHBEARER. A server rejects a token in two steps: it sends [`REJECTION`], and fails the
+//! login after the client's acknowledgement.
 
 use crate::{gs2, malformed, utf8};
 use flumen_model::Result;

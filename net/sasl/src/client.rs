@@ -90,8 +90,8 @@ impl ClientExchange {
         }
     }
 
-    /// Takes the server's message and returns the client's next one. `None` means that the login is complete, and with
-    /// SCRAM that the server has been verified.
+    /// Takes the server's message and returns the client's next one. `None` means that the login is complete,
+    /// and with SCRAM that the server has been verified.
     pub fn step(&mut self, server_message: &[u8]) -> Result<Option<Vec<u8>>> {
         match std::mem::replace(&mut self.0, Expected::Nothing) {
             Expected::Outcome(_) if server_message.is_empty() => Ok(None),

@@ -1,4 +1,5 @@
-//! Fuzz targets, one per parser. Each accepts any bytes and panics only when an invariant of this crate is violated.
+//! Fuzz targets, one per parser. Each accepts any bytes and panics only when an invariant of this crate is
+//! violated.
 
 use crate::bearer::BearerMessage;
 use crate::plain::PlainMessage;

@@ -1,4 +1,5 @@
-//! The GS2 header (RFC 5801) that starts the first message of SCRAM and OAUTHBEARER, and its escaping of names.
+//! The GS2 header (RFC 5801) that starts the first message of SCRAM and OAUTHBEARER, and its escaping of
+//! names.
 
 use crate::{failed, malformed};
 use flumen_model::Result;

@@ -1,4 +1,5 @@
-//! The server's side of GSSAPI (RFC 4752). A Kerberos library does all cryptography, behind [`TicketAcceptor`].
+//! The server's side of GSSAPI (RFC 4752). A Kerberos library does all cryptography, behind
+//! [`TicketAcceptor`].
 
 use crate::{failed, malformed};
 use flumen_model::Result;
@@ -104,8 +105,8 @@ impl Exchange {
     /// # Errors
     /// `AuthenticationFailed`.
     pub fn finish(mut self, token: &[u8]) -> Result<()> {
-        // The authorization id after these bytes is ignored: only the ticket names the user, and kafka-python sends the
-        // name of the service.
+        // The authorization id after these bytes is ignored: only the ticket names the user, and kafka-python
+        // sends the name of the service.
         match self.ticket.context.verify(token)?[..] {
             [NO_LAYER, _, _, _, ..] => Ok(()),
             _ => Err(malformed(

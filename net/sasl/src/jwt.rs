@@ -24,7 +24,8 @@ use std::time::Duration;
 /// The maximum size of a token.
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
 
-/// Verifies tokens against the provider's current keys. All cores share it, and another thread supplies the keys.
+/// Verifies tokens against the provider's current keys. All cores share it, and another thread supplies the
+/// keys.
 #[derive(Debug)]
 pub struct OAuthVerifier {
     issuer: String,
@@ -58,24 +59,26 @@ pub struct VerifiedToken {
 pub enum TokenError {
     /// The provider's current keys have not been loaded yet. A refresh has been requested.
     NoKeys,
-    /// No key verifies the signature. The provider may have rotated its keys, so a refresh has been requested.
+    /// No key verifies the signature. The provider may have rotated its keys, so a refresh has been
+    /// requested.
     UnknownKey,
     /// The token is invalid whatever the keys are. The text gives the cause and the remedy.
     Invalid(String),
 }
 
 impl TokenError {
-    /// The error for the client. A `From` implementation would break type inference for `?` in programs that link the
-    /// client crate.
+    /// The error for the client. A `From` implementation would break type inference for `?` in programs that
+    /// link the client crate.
     pub fn into_error(self) -> Error {
         match self {
             TokenError::NoKeys => Error::new(
                 Code::NotReady,
-                "failed to verify the token: this node lacks the identity provider's current keys; retry, and see \
-                 the node's log",
+                "failed to verify the token: this node lacks the identity provider's current keys; retry, \
+                 and see the node's log",
             ),
             TokenError::UnknownKey => failed(
-                "no key of the identity provider verifies the token's signature; check where the token is from",
+                "no key of the identity provider verifies the token's signature; check where the token is \
+                 from",
             ),
             TokenError::Invalid(cause) => failed(&cause),
         }
@@ -99,8 +102,8 @@ struct Header {
 }
 
 impl OAuthVerifier {
-    /// Creates a verifier without keys. `principal_claim` names the claim that holds the user name, usually `sub`.
-    /// `audience` may be a list, separated by commas.
+    /// Creates a verifier without keys. `principal_claim` names the claim that holds the user name, usually
+    /// `sub`. `audience` may be a list, separated by commas.
     pub fn new(issuer: &str, audience: &str, principal_claim: &str) -> OAuthVerifier {
         OAuthVerifier {
             issuer: issuer.to_owned(),
@@ -122,7 +125,8 @@ impl OAuthVerifier {
         OAuthVerifier { user_prefix: prefix.to_owned(), ..self }
     }
 
-    /// Reads the user's groups from a claim, or from a path such as `realm_access.roles`. An empty name reads none.
+    /// Reads the user's groups from a claim, or from a path such as `realm_access.roles`. An empty name reads
+    /// none.
     #[must_use]
     pub fn with_groups_claim(self, claim: &str) -> OAuthVerifier {
         OAuthVerifier { groups_claim: claim.to_owned(), ..self }
@@ -186,8 +190,8 @@ impl OAuthVerifier {
         self.begun.load(Ordering::SeqCst) + 1
     }
 
-    /// Like [`OAuthVerifier::verify`], but an unknown key is `NoKeys` until that refresh or a later one has succeeded.
-    /// Clients take any other refusal as final.
+    /// Like [`OAuthVerifier::verify`], but an unknown key is `NoKeys` until that refresh or a later one has
+    /// succeeded. Clients take any other refusal as final.
     pub fn verify_after(
         &self,
         refresh: u64,

@@ -1,8 +1,8 @@
-//! The SASL mechanisms, for clients and servers: PLAIN (RFC 4616), SCRAM (RFC 5802), OAUTHBEARER (RFC 7628) and
-//! Flumen's LOCAL-TOKEN. Servers also have GSSAPI (RFC 4752). No I/O: time and randomness are arguments.
+//! The SASL mechanisms, for clients and servers: PLAIN (RFC 4616), SCRAM (RFC 5802), OAUTHBEARER (RFC 7628)
+//! and Flumen's LOCAL-TOKEN. Servers also have GSSAPI (RFC 4752). No I/O: time and randomness are arguments.
 //!
-//! As in Kafka, there is no channel binding and no SASLprep: a password is its UTF-8 bytes. The feature `jwt` adds
-//! the verification of bearer tokens, which only a server needs.
+//! As in Kafka, there is no channel binding and no SASLprep: a password is its UTF-8 bytes. The feature `jwt`
+//! adds the verification of bearer tokens, which only a server needs.
 #![forbid(unsafe_code)]
 
 pub mod bearer;

@@ -1,4 +1,5 @@
-//! The server side of PLAIN. Passwords are checked against SCRAM credentials, so one account serves both mechanisms.
+//! The server side of PLAIN. Passwords are checked against SCRAM credentials, so one account serves both
+//! mechanisms.
 
 use crate::scram::keys::{decoy_credential, keyed_hash, matches_password};
 use crate::{gs2, malformed, utf8};
@@ -35,8 +36,8 @@ pub(crate) fn encode(user: &str, password: &[u8]) -> Vec<u8> {
     [b"\0", user.as_bytes(), b"\0", password].concat()
 }
 
-/// Whether the password matches one of a user's credentials. This takes milliseconds. A mismatch costs one PBKDF2
-/// per mechanism whichever credentials exist, so that its duration does not reveal an unknown user.
+/// Whether the password matches one of a user's credentials. This takes milliseconds. A mismatch costs one
+/// PBKDF2 per mechanism whichever credentials exist, so that its duration does not reveal an unknown user.
 pub fn verify_password(credentials: &[ScramCredential], password: &[u8]) -> bool {
     if credentials.iter().any(|credential| matches_password(credential, password)) {
         return true;

@@ -1,5 +1,5 @@
-//! SCRAM-SHA-256 and SCRAM-SHA-512. The client sends a name and a nonce, the server a salt and a longer nonce, and then
-//! each side proves that it knows the password.
+//! SCRAM-SHA-256 and SCRAM-SHA-512. The client sends a name and a nonce, the server a salt and a longer
+//! nonce, and then each side proves that it knows the password.
 
 pub(crate) mod client;
 pub(crate) mod keys;
@@ -17,7 +17,8 @@ use flumen_model::Result;
 
 const NAME: &str = "SCRAM";
 
-/// Reads the comma-separated attributes of a message in order. Unread attributes are extensions, which are ignored.
+/// Reads the comma-separated attributes of a message in order. Unread attributes are extensions, which are
+/// ignored.
 struct Attributes<'a>(std::str::Split<'a, char>);
 
 impl<'a> Attributes<'a> {

@@ -19,7 +19,8 @@ const MANAGED_CA: &str = "ca.crt";
 const MANAGED_CERTIFICATE: &str = "tls.crt";
 pub(super) const MANAGED_KEY: &str = "tls.key";
 
-/// Rejected files are tried again after this time, since a certificate may only be ahead of this machine's clock.
+/// Rejected files are tried again after this time, since a certificate may only be ahead of this machine's
+/// clock.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The certificates in use, and the outcome of their reloads.
@@ -118,7 +119,8 @@ impl Certificates {
         {
             if expiry.0.saturating_sub(now().0) < EXPIRY_WARNING_MS {
                 tracing::warn!(file = %file.name, expires = %format_time(expiry),
-                    "a certificate is about to expire, or has; renew it, or clients and nodes cannot connect");
+                    "a certificate is about to expire, or has; renew it, or clients and nodes cannot \
+                     connect");
             }
         }
     }
@@ -164,7 +166,10 @@ impl Reloader {
             Err(error) => {
                 certificates.reload_failures.fetch_add(1, Ordering::Relaxed);
                 if is_requested || self.last_error.as_ref() != Some(error) {
-                    tracing::error!(%error, "failed to reload the certificates; the previous ones stay in use");
+                    tracing::error!(
+                        %error,
+                        "failed to reload the certificates; the previous ones stay in use"
+                    );
                 }
             }
         }

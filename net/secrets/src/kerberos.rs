@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 const KEYTAB_BYTES_MAX: u64 = 4 << 20;
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(600);
 
-/// Remembers its last refusal, because only a login shows an outdated key, a wrong clock or a full replay cache.
+/// Remembers its last refusal, because only a login shows an outdated key, a wrong clock or a full replay
+/// cache.
 struct WatchedKeytab {
     keytab: Keytab,
     refusal: ArcSwapOption<(Instant, Error)>,
@@ -99,8 +100,8 @@ impl KeytabFile {
             && !has_components(&keytab, &[realm, service])
         {
             warnings.push(format!(
-                "has no key of {realm} in its keytab, and the rule DEFAULT admits only that realm's users: check \
-                 the keytab, and default_realm in krb5.conf"
+                "has no key of {realm} in its keytab, and the rule DEFAULT admits only that realm's users: \
+                 check the keytab, and default_realm in krb5.conf"
             ));
         }
         Ok(warnings)
@@ -114,7 +115,10 @@ impl KeytabFile {
         std::fs::File::open(&self.path)
             .and_then(|file| file.take(KEYTAB_BYTES_MAX).read_to_end(&mut keytab))
             .map_err(|error| {
-                format!("failed to read {name}: {error}; set kerberos_keytab to a file that the node's user can read")
+                format!(
+                    "failed to read {name}: {error}; set kerberos_keytab to a file that the node's user can \
+                     read"
+                )
             })?;
         if let Some(cause) = self.watched.keytab.problem() {
             return Err(format!("failed to use {name}: {cause}; check that file and krb5.conf"));
@@ -130,7 +134,8 @@ impl KeytabFile {
         let Some(folder) = &self.replay_folder else { return Ok(()) };
         access(folder, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
             format!(
-                "failed to use {} for the replay cache: {error}; make it a directory that the node's user can write",
+                "failed to use {} for the replay cache: {error}; make it a directory that the node's user \
+                 can write",
                 folder.display()
             )
         })
@@ -147,7 +152,8 @@ fn default_replay_folder() -> Option<PathBuf> {
     )
 }
 
-/// A keytab stores the realm and then each component of a principal after its length, and zeroes a deleted entry.
+/// A keytab stores the realm and then each component of a principal after its length, and zeroes a deleted
+/// entry.
 fn has_components(keytab: &[u8], components: &[&str]) -> bool {
     let encoded = Vec::from_iter(
         components.iter().flat_map(|one| (one.len() as u16).to_be_bytes().into_iter().chain(one.bytes())),

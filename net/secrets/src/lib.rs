@@ -1,5 +1,5 @@
-//! The security of `flumen start --security`: the node's folder, the settings for logins, and the tokens that the
-//! process creates for itself.
+//! The security of `flumen start --security`: the node's folder, the settings for logins, and the tokens that
+//! the process creates for itself.
 #![forbid(unsafe_code)]
 
 mod certificates;
@@ -88,15 +88,16 @@ impl Security {
         Ok(Security { config, certificates, oauth, local_token, keytab, folder: folder.to_owned(), settings })
     }
 
-    /// Writes `DATA/local-admin` and the identity provider's keys. The node must hold the directory's lock, or this
-    /// would replace the token of another process.
+    /// Writes `DATA/local-admin` and the identity provider's keys. The node must hold the directory's lock,
+    /// or this would replace the token of another process.
     pub fn write_files(&self, data: &Path, native: SocketAddr) {
         self.oauth.iter().for_each(|keys| keys.start_storing());
         let folder = data.join(local_admin::FOLDER);
         // A node with a full disk must still start, so that space can be freed.
         if let Err(error) = local_admin::write(&folder, native, &self.local_token) {
             tracing::error!(folder = %folder.display(), %error,
-                "failed to write the local admin's credentials; fix the cause, and restart the node if you need them");
+                "failed to write the local admin's credentials; fix the cause, and restart the node if you \
+                 need them");
         }
     }
 }
@@ -159,7 +160,10 @@ fn read_verifiers(path: &Path) -> Result<Vec<ScramCredential>> {
 /// A group may read secrets, since that is how a service user gets files that it must not change.
 fn warn_if_public(path: &Path) {
     if std::fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & 0o006 != 0) {
-        tracing::warn!(file = %path.display(), "a secret file is open to all users of this machine; run chmod o-rw on it");
+        tracing::warn!(
+            file = %path.display(),
+            "a secret file is open to all users of this machine; run chmod o-rw on it"
+        );
     }
 }
 

@@ -1,4 +1,5 @@
-//! The client credentials in a node's data directory, with which an operator on its machine is always a super user.
+//! The client credentials in a node's data directory, with which an operator on its machine is always a super
+//! user.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write};

@@ -1,5 +1,6 @@
-//! The thread that keeps the identity provider's keys up to date for OAUTHBEARER logins. The node does not wait for it,
-//! and a failed refresh keeps the previous keys, so an outage of the provider does not affect the node.
+//! The thread that keeps the identity provider's keys up to date for OAUTHBEARER logins. The node does not
+//! wait for it, and a failed refresh keeps the previous keys, so an outage of the provider does not affect
+//! the node.
 
 mod source;
 mod store;
@@ -52,8 +53,8 @@ pub struct KeyStatus {
 }
 
 impl ProviderKeys {
-    /// Starts the thread, which ends when the result is dropped. A file is read at once, and an invalid file or URL
-    /// is an error.
+    /// Starts the thread, which ends when the result is dropped. A file is read at once, and an invalid file
+    /// or URL is an error.
     pub fn start(settings: &OAuthSettings) -> Result<Arc<ProviderKeys>> {
         let keys = Arc::new(ProviderKeys::new(settings)?);
         let weak = Arc::downgrade(&keys);
@@ -160,7 +161,11 @@ impl Refresher {
         if self.last.as_ref().is_none_or(|(_, last)| *last != result) {
             match &result {
                 Ok(loaded) => {
-                    tracing::info!(jwks = %keys.source, keys = loaded.len(), "loaded the identity provider's keys")
+                    tracing::info!(
+                        jwks = %keys.source,
+                        keys = loaded.len(),
+                        "loaded the identity provider's keys"
+                    )
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to refresh the identity provider's keys; retrying")

@@ -1,5 +1,5 @@
-//! The proposer of a shard's batches, in arrival order. A batch is proposed in its caller's task, unless it has to queue:
-//! behind others, for capacity, or because the core must yield.
+//! The proposer of a shard's batches, in arrival order. A batch is proposed in its caller's task, unless it
+//! has to queue: behind others, for capacity, or because the core must yield.
 
 use crate::sequence_gaps::SequenceGaps;
 use flumen_engine::producers::BatchSequence;
@@ -60,7 +60,8 @@ impl<B: IoBackend> Appender<B> {
         self.wake.notify_one();
     }
 
-    /// Proposes the queued batches, and flushes. All batches that have arrived until then share a journal write.
+    /// Proposes the queued batches, and flushes. All batches that have arrived until then share a journal
+    /// write.
     async fn run(self: Rc<Self>) {
         let next = || self.queue.borrow().front().map(|first| (first.raft_group, first.batch.len()));
         loop {

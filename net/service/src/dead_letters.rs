@@ -71,7 +71,8 @@ impl<B: IoBackend> ShardService<B> {
             if let Err(WriteFailure { error, resume_at }) = self.write_dead_letters(&dead).await {
                 tracing::warn!(topic = %dead.partition.name().topic(), queue = %dead.share,
                     partition = dead.partition.number().0, from = dead.range.start.0, %error,
-                    "failed to write a dead-letter record; the record stays in its queue and the write is retried");
+                    "failed to write a dead-letter record; the record stays in its queue and the write is \
+                     retried");
                 let (from, wait) = match resume_at {
                     Some(offset) => (offset, RETRY_RECORD_AFTER),
                     None => (Offset(u64::MAX), RETRY_PARTITION_AFTER),
@@ -159,8 +160,8 @@ impl<B: IoBackend> ShardService<B> {
         done.results.into_iter().collect::<Result<Vec<_>>>().map(|_| ())
     }
 
-    /// Creates the topic if it is missing. If a client has created it, sets what the client has left to the node's defaults:
-    /// those would delete dead letters that no operator has seen.
+    /// Creates the topic if it is missing. If a client has created it, sets what the client has left to the
+    /// node's defaults: those would delete dead letters that no operator has seen.
     async fn dead_letter_topic(
         &self,
         router: &Rc<Router<B>>,
@@ -227,8 +228,8 @@ impl<B: IoBackend> ShardService<B> {
     }
 }
 
-/// A dead letter keeps its job's timestamp, unless the topic would expire it early or refuse it for that. Even then it is never
-/// older than the job, in case this node's clock is behind.
+/// A dead letter keeps its job's timestamp, unless the topic would expire it early or refuse it for that.
+/// Even then it is never older than the job, in case this node's clock is behind.
 fn timestamp_for(settings: &TopicSettings, job: UnixMillis, now: UnixMillis) -> UnixMillis {
     let job = UnixMillis(job.0.max(0));
     let is_too_old = now.0.abs_diff(job.0) > settings.timestamp_before_ms_max() / 2;

@@ -1,5 +1,6 @@
 //! The table that maps each RPC request to its handler, in the shard service or in a role of shard 0.
-//! The `reads` first wait until every acknowledged record is readable. A fetch does that itself, to save an allocation.
+//! The `reads` first wait until every acknowledged record is readable. A fetch does that itself, to save an
+//! allocation.
 
 use crate::ShardService;
 use flumen_engine::Shard;

@@ -172,8 +172,8 @@ impl<B: IoBackend> ShardService<B> {
         }
     }
 
-    /// Reads one partition. Only the first one with records may exceed the limits, so that a fetch always makes
-    /// progress (KIP-74).
+    /// Reads one partition. Only the first one with records may exceed the limits, so that a fetch always
+    /// makes progress (KIP-74).
     async fn read_part(&self, state: &FetchState, part: &FetchPart) -> Result<FetchedPart> {
         let partition = self.partition(part.raft_group, part.leader_epoch)?;
         self.watches.watch(state.request.fetch_id, &partition);
@@ -244,8 +244,8 @@ impl<B: IoBackend> ShardService<B> {
         })
     }
 
-    /// Whether the records are still being downloaded. A native request for one partition waits instead, because its
-    /// client would take an empty result for a gap.
+    /// Whether the records are still being downloaded. A native request for one partition waits instead,
+    /// because its client would take an empty result for a gap.
     fn is_downloading(
         &self,
         state: &FetchState,

@@ -1,8 +1,8 @@
 //! The per-shard service: the handlers of the RPC requests that reach a shard from any core or node.
 //!
-//! [`ShardService`] queues appends, runs delayed fetches with read-ahead, serves queue workers and share groups,
-//! and writes dead-letter records. On shard 0 it runs the transaction coordinator.
-//! It passes requests for the controller to `flumen-controller`.
+//! [`ShardService`] queues appends, runs delayed fetches with read-ahead, serves queue workers and share
+//! groups, and writes dead-letter records. On shard 0 it runs the transaction coordinator. It passes requests
+//! for the controller to `flumen-controller`.
 #![forbid(unsafe_code)]
 
 mod append;

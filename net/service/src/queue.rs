@@ -32,8 +32,8 @@ pub(crate) enum AcquireMode {
 }
 
 impl<B: IoBackend> ShardService<B> {
-    /// The request is registered when this returns, so a later [`CompleteFetch`](flumen_rpc::CompleteFetch) finds
-    /// it.
+    /// The request is registered when this returns, so a later [`CompleteFetch`](flumen_rpc::CompleteFetch)
+    /// finds it.
     pub(crate) fn acquire(
         self: Rc<Self>,
         request: Acquire,

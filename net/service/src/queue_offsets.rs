@@ -1,5 +1,5 @@
-//! The offsets that a queue's own consumer group is told. A fetch below the log start returns the whole batch that has
-//! the log start, so a group with an older offset would get finished jobs again.
+//! The offsets that a queue's own consumer group is told. A fetch below the log start returns the whole batch
+//! that has the log start, so a group with an older offset would get finished jobs again.
 
 use flumen_engine::groups::CommittedOffset;
 use flumen_engine::metadata::MetadataView;

@@ -1,6 +1,7 @@
-//! The cache of a shard's disk reads. The data that a client will fetch next is read while it processes the last
-//! response, and clients at the same offset share one read. The cache is bounded in bytes. An entry is not served once
-//! compaction has replaced a segment of its partition: it could hold a value whose tombstone is gone.
+//! The cache of a shard's disk reads. The data that a client will fetch next is read while it processes the
+//! last response, and clients at the same offset share one read. The cache is bounded in bytes. An entry is
+//! not served once compaction has replaced a segment of its partition: it could hold a value whose tombstone
+//! is gone.
 
 use bytes::Bytes;
 use flumen_engine::{Partition, Shard, TailRead};
@@ -13,8 +14,8 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// An entry that a client still needs is not evicted before this age: a client that reads many partitions needs a
-/// while to return to each.
+/// An entry that a client still needs is not evicted before this age: a client that reads many partitions
+/// needs a while to return to each.
 const EVICTION_AGE: Duration = Duration::from_secs(1);
 
 /// A disk read, in progress or complete.

@@ -1,9 +1,9 @@
-//! The transaction coordinator. It exists on shard 0 of every node, and is active beside the group coordinator.
-//! The state machine of `flumen-state` makes the decisions; this module proposes the requests of producers, and
-//! its submodules send markers, run the timers and serve operators.
+//! The transaction coordinator. It exists on shard 0 of every node, and is active beside the group
+//! coordinator. The state machine of `flumen-state` makes the decisions; this module proposes the requests of
+//! producers, and its submodules send markers, run the timers and serve operators.
 //!
-//! A transaction takes three durable rounds: adding its partitions, its batches, and the decision. The markers
-//! are written while the next transaction adds its partitions.
+//! A transaction takes three durable rounds: adding its partitions, its batches, and the decision. The
+//! markers are written while the next transaction adds its partitions.
 
 mod admin;
 mod hold;
@@ -88,7 +88,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
         self.with_state(|all| all.get(id).cloned())
     }
 
-    /// Reads the committed state. Most errors are fatal for a producer, so a deposed coordinator must give none.
+    /// Reads the committed state. Most errors are fatal for a producer, so a deposed coordinator must give
+    /// none.
     async fn read<T>(&self, access: impl Fn(&Transactions) -> Result<T>) -> Result<T> {
         self.groups().check_active()?;
         if let Ok(found) = self.with_state(&access) {
@@ -166,7 +167,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
         let max = self.shard.live().limits.transaction_timeout_ms_max;
         if !(1..=max).contains(&timeout_ms) {
             let message = format!(
-                "the transaction timeout is {timeout_ms} ms; use 1 to {max}, or raise limits.transaction_timeout_ms_max"
+                "the transaction timeout is {timeout_ms} ms; use 1 to {max}, or raise \
+                 limits.transaction_timeout_ms_max"
             );
             return Err(Error::new(Code::InvalidTransactionTimeout, message));
         }
@@ -191,7 +193,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
             self.apply(&id, Action::Add { producer, partitions: partitions.clone() }).await?;
         }
         let number = self.read(verify).await?;
-        // Without epoch bumps, a partition would take the new transaction's batches for those of the previous one.
+        // Without epoch bumps, a partition would take the new transaction's batches for those of the previous
+        // one.
         self.wait_for_markers(&id, |unmarked| partitions.iter().any(|one| unmarked.contains(one))).await?;
         Ok(number)
     }
@@ -231,6 +234,7 @@ impl<B: IoBackend> TransactionCoordinator<B> {
 fn no_transactional_id() -> Error {
     Error::new(
         Code::InvalidBatch,
-        "the batch is transactional, but no transactional id has its producer id; use a transactional producer",
+        "the batch is transactional, but no transactional id has its producer id; use a transactional \
+         producer",
     )
 }

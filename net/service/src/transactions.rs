@@ -1,5 +1,6 @@
-//! The part that the leaders of partitions play in transactions: they have the coordinator confirm a transaction
-//! before its first batch, write markers, and abort the transactions that the coordinator does not know.
+//! The part that the leaders of partitions play in transactions: they have the coordinator confirm a
+//! transaction before its first batch, write markers, and abort the transactions that the coordinator does
+//! not know.
 
 use crate::ShardService;
 use flumen_engine::open_transactions::OpenTransaction;

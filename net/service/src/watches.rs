@@ -1,5 +1,5 @@
-//! The partitions that a shard watches for [`WatchedFetches`](flumen_rpc::WatchedFetches). A watch ends with its first report,
-//! so a client that has stopped fetching causes no further messages.
+//! The partitions that a shard watches for [`WatchedFetches`](flumen_rpc::WatchedFetches). A watch ends with
+//! its first report, so a client that has stopped fetching causes no further messages.
 
 use crate::ShardService;
 use flumen_engine::{Partition, Watch, Watcher};

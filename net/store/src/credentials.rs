@@ -1,5 +1,5 @@
-//! The choice of S3 credentials, without I/O. The library asks the instance metadata service when it has no others, so no
-//! client is built before a source is chosen here.
+//! The choice of S3 credentials, without I/O. The library asks the instance metadata service when it has no
+//! others, so no client is built before a source is chosen here.
 
 use crate::Result;
 use flumen_config::StoreCredentials;
@@ -49,18 +49,36 @@ pub(crate) fn choose(
         profile: variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned()),
     };
     match (setting, file) {
-(StoreCredentials::Instance, _) => Ok(Source::Instance),
-(StoreCredentials::Container, _) => variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI").map(|path| Source::Task { path })
-.or_else(|| both("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(|(url, token_file)| Source::Pod { url, token_file }))
-.ok_or_else(|| "tiering.credentials is container, but the AWS_CONTAINER_* variables are not set; give the container a role".to_owned()),
-(StoreCredentials::Auto, Some(file)) => Ok(from_file(file.to_owned())),
-(StoreCredentials::Auto, None) => key_in(&variable)?.map(Source::Key)
-.or_else(|| variable("AWS_SHARED_CREDENTIALS_FILE").map(|path| from_file(path.into())))
-.or_else(|| both("AWS_PROFILE", "HOME").map(|(_, home)| from_file(Path::new(&home).join(".aws/credentials"))))
-.or_else(|| both("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN").map(|(token_file, role)| Source::WebIdentity { token_file, role }))
-.ok_or_else(|| "the node has no S3 credentials; set tiering.credentials_file, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, \
-                 or tiering.credentials to instance or container".to_owned()),
-}
+        (StoreCredentials::Instance, _) => Ok(Source::Instance),
+        (StoreCredentials::Container, _) => variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
+            .map(|path| Source::Task { path })
+            .or_else(|| {
+                both("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")
+                    .map(|(url, token_file)| Source::Pod { url, token_file })
+            })
+            .ok_or_else(|| {
+                "tiering.credentials is container, but the AWS_CONTAINER_* variables are not set; give the \
+                 container a role"
+                    .to_owned()
+            }),
+        (StoreCredentials::Auto, Some(file)) => Ok(from_file(file.to_owned())),
+        (StoreCredentials::Auto, None) => key_in(&variable)?
+            .map(Source::Key)
+            .or_else(|| variable("AWS_SHARED_CREDENTIALS_FILE").map(|path| from_file(path.into())))
+            .or_else(|| {
+                both("AWS_PROFILE", "HOME")
+                    .map(|(_, home)| from_file(Path::new(&home).join(".aws/credentials")))
+            })
+            .or_else(|| {
+                both("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN")
+                    .map(|(token_file, role)| Source::WebIdentity { token_file, role })
+            })
+            .ok_or_else(|| {
+                "the node has no S3 credentials; set tiering.credentials_file, or AWS_ACCESS_KEY_ID and \
+                 AWS_SECRET_ACCESS_KEY, or tiering.credentials to instance or container"
+                    .to_owned()
+            }),
+    }
 }
 
 /// Reads a profile of an AWS credentials file, or a file of variables.
@@ -139,7 +157,11 @@ mod tests {
     #[test]
     fn key_files_work_as_people_save_them() {
         for text in [
-            "\u{feff}[default]\r\naws_access_key_id = a # new\r\naws_secret_access_key=b=\r\n[other]\r\naws_session_token=c",
+            "\u{feff}[default]\r\n\
+             aws_access_key_id = a # new\r\n\
+             aws_secret_access_key=b=\r\n\
+             [other]\r\n\
+             aws_session_token=c",
             "export AWS_ACCESS_KEY_ID='a'\n#AWS_ACCESS_KEY_ID=old\nAWS_SECRET_ACCESS_KEY=\"b=\"\nAWS_SESSION_TOKEN=\n",
         ] {
             assert_eq!(

@@ -1,5 +1,5 @@
-//! The object stores of tiered storage: S3 and directories. Requests run on threads of their own, at a lower priority than
-//! the cores.
+//! The object stores of tiered storage: S3 and directories. Requests run on threads of their own, at a lower
+//! priority than the cores.
 #![forbid(unsafe_code)]
 
 mod bucket;

@@ -8,8 +8,8 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 use std::sync::Arc;
 
-/// A configuration that verifies a node's certificate against `ca` and the node's name. `identity` is a client
-/// certificate and its private key.
+/// A configuration that verifies a node's certificate against `ca` and the node's name. `identity` is a
+/// client certificate and its private key.
 pub fn client_config(ca: &Pem, identity: Option<(&Pem, &Pem)>) -> Result<Arc<ClientConfig>> {
     let cas = TrustedCas::load(ca)?;
     let builder = ClientConfig::builder_with_provider(provider().clone())

@@ -9,10 +9,11 @@ use rustls::{AlertDescription, CertificateError, InvalidMessage};
 /// The number of characters that a message quotes from the other side's certificate.
 const QUOTED_CHARS_MAX: usize = 300;
 
-pub(crate) const VERSION_1: &str = "is X.509 version 1, which is not supported; reissue it with an extension, \
-    for example by passing `-extfile <(echo basicConstraints=CA:FALSE)` to `openssl x509 -req`";
-pub(crate) const CA_AS_LEAF: &str = "is a CA certificate (CA:TRUE), which cannot identify a node or a client; use \
-    the CA to issue a separate certificate with basicConstraints=CA:FALSE, as `flumen security cert` does";
+pub(crate) const VERSION_1: &str = "is X.509 version 1, which is not supported; reissue it with an \
+    extension, for example by passing `-extfile <(echo basicConstraints=CA:FALSE)` to `openssl x509 -req`";
+pub(crate) const CA_AS_LEAF: &str = "is a CA certificate (CA:TRUE), which cannot identify a node or a \
+    client; use the CA to issue a separate certificate with basicConstraints=CA:FALSE, as `flumen security \
+    cert` does";
 
 /// The role of the local end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +36,8 @@ pub fn explain(error: &rustls::Error, side: Side) -> Error {
         }
         rustls::Error::NoCertificatesPresented => {
             format!(
-                "the {remote} sent no certificate, and this port requires one; configure its certificate and key"
+                "the {remote} sent no certificate, and this port requires one; configure its certificate and \
+                 key"
             )
         }
         rustls::Error::AlertReceived(alert) => alert_message(*alert, local, remote),
@@ -78,11 +80,11 @@ pub(crate) fn certificate_problem(error: &CertificateError) -> String {
         format_time(UnixMillis(i64::try_from(time.as_secs()).unwrap_or(i64::MAX).saturating_mul(1000)))
     };
     match error {
-        CertificateError::UnknownIssuer => "is not signed by a trusted CA, or its chain is incomplete; use the \
-            same ca.pem on both sides, and append any intermediate certificates to the certificate file"
+        CertificateError::UnknownIssuer => "is not signed by a trusted CA, or its chain is incomplete; use \
+            the same ca.pem on both sides, and append any intermediate certificates to the certificate file"
             .to_owned(),
-        CertificateError::BadSignature => "has a wrong signature: its chain leads to another CA with the same \
-            name, or it was used with the wrong key; use the ca.pem of the CA that issued it"
+        CertificateError::BadSignature => "has a wrong signature: its chain leads to another CA with the \
+            same name, or it was used with the wrong key; use the ca.pem of the CA that issued it"
             .to_owned(),
         CertificateError::Revoked => "or its CA has been revoked; get a new certificate".to_owned(),
         CertificateError::ExpiredContext { not_after, .. } => {
@@ -96,8 +98,9 @@ pub(crate) fn certificate_problem(error: &CertificateError) -> String {
         CertificateError::NotValidForNameContext { expected, presented } => {
             let names: String = presented.join(", ").chars().take(QUOTED_CHARS_MAX).collect();
             format!(
-                "is not valid for {0}: its subject alternative names (SAN) are [{1}]; connect to one of those \
-                 names, or reissue it with `flumen security cert DIR --host HOST --alt-names {0}` or at your CA",
+                "is not valid for {0}: its subject alternative names (SAN) are [{1}]; connect to one of \
+                 those names, or reissue it with `flumen security cert DIR --host HOST --alt-names {0}` or \
+                 at your CA",
                 expected.to_str(),
                 names.replace(char::is_control, "?")
             )
@@ -109,23 +112,25 @@ pub(crate) fn certificate_problem(error: &CertificateError) -> String {
         }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "is signed with an unsupported algorithm, such as SHA-1 or Ed448; reissue it with SHA-256, SHA-384 \
-             or SHA-512 from a CA with an RSA, P-256, P-384 or P-521 key"
+            "is signed with an unsupported algorithm, such as SHA-1 or Ed448; reissue it with SHA-256, \
+             SHA-384 or SHA-512 from a CA with an RSA, P-256, P-384 or P-521 key"
                 .to_owned()
         }
         // rustls exposes these causes only as an opaque error of its certificate library.
         CertificateError::Other(other) => match format!("{:?}", other.0).as_str() {
             "UnsupportedCertVersion" => VERSION_1.to_owned(),
             "CaUsedAsEndEntity" => CA_AS_LEAF.to_owned(),
-            "EndEntityUsedAsCa" => {
-                "is signed by a certificate that is not a CA; reissue the intermediate with CA:TRUE".to_owned()
+            "EndEntityUsedAsCa" => "is signed by a certificate that is not a CA; reissue the intermediate \
+                with CA:TRUE"
+                .to_owned(),
+            "UnsupportedCriticalExtension" => "or its CA has a critical extension that is not supported, \
+                such as certificatePolicies; reissue it with that extension non-critical"
+                .to_owned(),
+            "NameConstraintViolation" | "UnsupportedNameType" => {
+                "violates a name constraint of its CA, or the CA constrains directory names or URIs, which \
+                 is not supported; use another CA"
+                    .to_owned()
             }
-            "UnsupportedCriticalExtension" => "or its CA has a critical extension that is not supported, such as \
-                certificatePolicies; reissue it with that extension non-critical"
-                .to_owned(),
-            "NameConstraintViolation" | "UnsupportedNameType" => "violates a name constraint of its CA, or the CA \
-                constrains directory names or URIs, which is not supported; use another CA"
-                .to_owned(),
             cause => format!("is invalid ({cause}); inspect it with `openssl x509 -text`, and reissue it"),
         },
         other => format!("is invalid ({other}); inspect it with `openssl x509 -text`, and reissue it"),
@@ -135,12 +140,12 @@ pub(crate) fn certificate_problem(error: &CertificateError) -> String {
 fn alert_message(alert: AlertDescription, local: &str, remote: &str) -> String {
     match alert {
         AlertDescription::UnknownCA => format!(
-            "the {remote} does not trust the CA of the {local}'s certificate; use the same ca.pem on both sides, \
-             and append any intermediate certificates to the certificate file"
+            "the {remote} does not trust the CA of the {local}'s certificate; use the same ca.pem on both \
+             sides, and append any intermediate certificates to the certificate file"
         ),
         AlertDescription::CertificateExpired => format!(
-            "the {remote} rejected the {local}'s certificate as expired or not yet valid; renew it, or correct \
-             the clocks"
+            "the {remote} rejected the {local}'s certificate as expired or not yet valid; renew it, or \
+             correct the clocks"
         ),
         AlertDescription::CertificateRevoked => {
             format!("the {remote} rejected the {local}'s certificate as revoked; get a new one")
@@ -152,12 +157,12 @@ fn alert_message(alert: AlertDescription, local: &str, remote: &str) -> String {
         | AlertDescription::CertificateUnknown
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::DecryptError => format!(
-            "the {remote} rejected the {local}'s certificate ({alert:?}); check that the {remote} trusts its CA \
-             and that its names and key usage fit, and see the {remote}'s log"
+            "the {remote} rejected the {local}'s certificate ({alert:?}); check that the {remote} trusts its \
+             CA and that its names and key usage fit, and see the {remote}'s log"
         ),
         AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure => format!(
-            "the {remote} refused the TLS handshake ({alert:?}); enable TLS 1.3 or 1.2 on it, check that it trusts \
-             the CA, and see its log"
+            "the {remote} refused the TLS handshake ({alert:?}); enable TLS 1.3 or 1.2 on it, check that it \
+             trusts the CA, and see its log"
         ),
         _ => format!("the {remote} ended the TLS session with the alert {alert:?}; see its log"),
     }

@@ -37,8 +37,8 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Finds the leaf by its key and sorts the chain. Intermediates that are only in the CA file are sent too,
-    /// because the other side may trust only the root.
+    /// Finds the leaf by its key and sorts the chain. Intermediates that are only in the CA file are sent
+    /// too, because the other side may trust only the root.
     pub(crate) fn load(certificate: &Pem, key: &Pem, cas: &TrustedCas) -> Result<Identity> {
         let certificates = certificate.certificates()?;
         let (leaf, signing_key) = match_key(&certificates, certificate, key)?;
@@ -73,7 +73,8 @@ impl Identity {
     }
 }
 
-/// Loads the key and finds its certificate. If a renewal was appended to the file, the one that expires last wins.
+/// Loads the key and finds its certificate. If a renewal was appended to the file, the one that expires last
+/// wins.
 pub(crate) fn match_key<'a>(
     certificates: &'a [Certificate],
     certificate: &Pem,
@@ -81,16 +82,16 @@ pub(crate) fn match_key<'a>(
 ) -> Result<(&'a Certificate, Arc<dyn SigningKey>)> {
     let signing_key = provider().key_provider.load_private_key(key.private_key()?).map_err(|_| {
         key.error(
-            "the private key is malformed or of an unsupported type, such as P-521; use ECDSA with P-256 or P-384, Ed25519, or \
-             RSA with 2048 to 4096 bits",
+            "the private key is malformed or of an unsupported type, such as P-521; use ECDSA with P-256 or \
+             P-384, Ed25519, or RSA with 2048 to 4096 bits",
         )
     })?;
     let public_key = signing_key.public_key().map(|der| der.to_vec());
     let matching = certificates.iter().filter(|candidate| Some(&candidate.public_key) == public_key.as_ref());
     let newest = matching.max_by_key(|candidate| candidate.info.not_after).ok_or_else(|| {
         key.error(format_args!(
-            "the private key does not match any certificate in {}; use the key that the certificate was issued \
-             for, and replace both files together",
+            "the private key does not match any certificate in {}; use the key that the certificate was \
+             issued for, and replace both files together",
             certificate.name
         ))
     })?;

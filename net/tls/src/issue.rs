@@ -1,5 +1,5 @@
-//! A certificate authority that issues the certificates of nodes and clients. New keys are ECDSA P-256 in PKCS#8,
-//! which every Kafka client reads.
+//! A certificate authority that issues the certificates of nodes and clients. New keys are ECDSA P-256 in
+//! PKCS#8, which every Kafka client reads.
 
 mod bundle;
 
@@ -82,8 +82,8 @@ impl Authority {
         })
     }
 
-    /// Sets how long issued certificates are valid. The default is ten years for a node and two for a client, and
-    /// none outlasts the CA.
+    /// Sets how long issued certificates are valid. The default is ten years for a node and two for a client,
+    /// and none outlasts the CA.
     #[must_use]
     pub fn with_validity_days(self, validity_days: Option<u32>) -> Authority {
         Authority { validity_days, ..self }
@@ -143,7 +143,8 @@ impl Authority {
             .is_some_and(|new| new.names_as_issuer(&self.certificate))
         {
             return Err(failed(format_args!(
-                "the CA's name \"{}\" repeats an attribute type; issue the certificate with the CA's own tools",
+                "the CA's name \"{}\" repeats an attribute type; issue the certificate with the CA's own \
+                 tools",
                 self.certificate.info.subject
             )));
         }

@@ -93,7 +93,8 @@ impl NodeTls {
         self.current.load().peer_server.clone()
     }
 
-    /// For connections to peers. It accepts any server name, so the caller must authenticate the peer further.
+    /// For connections to peers. It accepts any server name, so the caller must authenticate the peer
+    /// further.
     pub fn peer_client_config(&self) -> Arc<ClientConfig> {
         self.current.load().peer_client.clone()
     }
@@ -201,7 +202,8 @@ fn server_config(
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(identity.resolver());
     config.ignore_client_order = true;
-    // The session cache is behind one lock for all cores, and a resumed session skips certificate verification.
+    // The session cache is behind one lock for all cores, and a resumed session skips certificate
+    // verification.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Arc::new(config)

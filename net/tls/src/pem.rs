@@ -92,15 +92,15 @@ impl Pem {
         PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| self.diagnose(&text, Content::Key))
     }
 
-    /// The parser needs each marker at the start of a line. Byte order marks, indentation, and files that were
-    /// concatenated without a final newline would otherwise hide blocks from it.
+    /// The parser needs each marker at the start of a line. Byte order marks, indentation, and files that
+    /// were concatenated without a final newline would otherwise hide blocks from it.
     pub(crate) fn normalized(&self) -> String {
         let text = String::from_utf8_lossy(&self.bytes).replace("-----BEGIN ", "\n-----BEGIN ");
         text.lines().flat_map(|line| [line.trim(), "\n"]).collect()
     }
 
-    /// Explains why the file lacks the content. The parser's own errors are not shown, because they can quote a
-    /// key.
+    /// Explains why the file lacks the content. The parser's own errors are not shown, because they can quote
+    /// a key.
     fn diagnose(&self, text: &str, content: Content) -> Error {
         self.error(if text.contains("-----BEGIN ") {
             diagnose_blocks(&self.name, text, content)
@@ -126,7 +126,8 @@ fn diagnose_blocks(name: &str, text: &str, content: Content) -> String {
                 .to_owned()
         }
         Content::Certificates if has("PKCS7") => format!(
-            "it is a PKCS#7 bundle; convert it with `openssl pkcs7 -print_certs -in {name} -out converted.pem`"
+            "it is a PKCS#7 bundle; convert it with `openssl pkcs7 -print_certs -in {name} -out \
+             converted.pem`"
         ),
         Content::Certificates if has("TRUSTED CERTIFICATE") => format!(
             "it is in OpenSSL's TRUSTED CERTIFICATE format; convert it with `openssl x509 -in {name} -out \
@@ -157,8 +158,8 @@ fn diagnose_format(name: &str, bytes: &[u8], content: Content) -> String {
     match (bytes, content) {
         ([], _) => "the file is empty; copy it again from its source".to_owned(),
         ([0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..], _) => format!(
-            "it is a Java keystore (JKS), not PEM; convert it with `keytool -importkeystore -srckeystore {name} \
-             -destkeystore store.p12 -deststoretype PKCS12` and then {}",
+            "it is a Java keystore (JKS), not PEM; convert it with `keytool -importkeystore -srckeystore \
+             {name} -destkeystore store.p12 -deststoretype PKCS12` and then {}",
             from_pkcs12("store.p12")
         ),
         // A sequence, with any form of length, that starts with the version number 3.
@@ -170,10 +171,12 @@ fn diagnose_format(name: &str, bytes: &[u8], content: Content) -> String {
             _,
         ) => format!("it is a PKCS#12 keystore, not PEM; convert it with {}", from_pkcs12(name)),
         ([0x30, 0x81..=0x83, ..], Content::Certificates) => format!(
-            "it is binary DER, not PEM; convert it with `openssl x509 -inform DER -in {name} -out converted.pem`"
+            "it is binary DER, not PEM; convert it with `openssl x509 -inform DER -in {name} -out \
+             converted.pem`"
         ),
         ([0x30, 0x81..=0x83, ..] | [0x30, _, 2, 1, ..], Content::Key) => format!(
-            "it is binary DER, not PEM; convert it with `openssl pkey -inform DER -in {name} -out converted.pem`"
+            "it is binary DER, not PEM; convert it with `openssl pkey -inform DER -in {name} -out \
+             converted.pem`"
         ),
         ([0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => {
             format!("it is UTF-16 text; convert it with `iconv -f UTF-16 -t UTF-8 -o converted.pem {name}`")

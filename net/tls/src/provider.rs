@@ -48,8 +48,8 @@ pub fn provider() -> &'static Arc<CryptoProvider> {
     &PROVIDER
 }
 
-/// The provider for a node's ports. A rustls server picks P-384 for the key exchange whenever it may, which costs
-/// most clients another round trip, and both sides a millisecond of CPU time.
+/// The provider for a node's ports. A rustls server picks P-384 for the key exchange whenever it may, which
+/// costs most clients another round trip, and both sides a millisecond of CPU time.
 pub(crate) fn server_provider(allows_p384: bool) -> Arc<CryptoProvider> {
     let mut provider = CryptoProvider::clone(&PROVIDER);
     provider.kx_groups.retain(|group| allows_p384 || group.name() != NamedGroup::secp384r1);

@@ -1,5 +1,5 @@
-//! Distinguished names in RFC 2253 form, as Java's `X500Principal.getName` prints them, so that ACLs written for
-//! Kafka match.
+//! Distinguished names in RFC 2253 form, as Java's `X500Principal.getName` prints them, so that ACLs written
+//! for Kafka match.
 
 mod spellings;
 

@@ -49,14 +49,16 @@ impl Pki {
     /// Creates `NAME.key` unless it exists.
     fn key(&self, name: &str) {
         self.shell(&format!(
-            "[ -e {name}.key ] || openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out {name}.key"
+            "[ -e {name}.key ] || openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out \
+             {name}.key"
         ));
     }
 
     fn root(&self, name: &str, subject: &str, days: u32) {
         self.key(name);
         self.shell(&format!(
-            "openssl req -x509 -utf8 -multivalue-rdn -key {name}.key -subj '{subject}' -days {days} -out {name}.pem"
+            "openssl req -x509 -utf8 -multivalue-rdn -key {name}.key -subj '{subject}' -days {days} -out \
+             {name}.pem"
         ));
     }
 

@@ -1,4 +1,5 @@
-//! The preferred names for items that were released under other names. Both names refer to the same item and will keep working.
+//! The preferred names for items that were released under other names. Both names refer to the same item and
+//! will keep working.
 
 use crate::*;
 

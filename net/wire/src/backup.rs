@@ -1,4 +1,5 @@
-//! The messages with which a backup takes its snapshots, and keeps the source from deleting what it has to copy.
+//! The messages with which a backup takes its snapshots, and keeps the source from deleting what it has to
+//! copy.
 
 use crate::message::message;
 use bytes::Bytes;
@@ -8,7 +9,8 @@ use flumen_model::{Offset, RaftGroupId};
 pub const SNAPSHOTS_BYTES_MAX: usize = 256 << 20;
 
 message! {
-    /// Starts a copy of several snapshots, encoded as [`Snapshots`]. [`CopyRequest`](crate::CopyRequest) continues it.
+    /// Starts a copy of several snapshots, encoded as [`Snapshots`]. [`CopyRequest`](crate::CopyRequest)
+    /// continues it.
     struct CopySnapshotsRequest {
         /// If not 0, transaction markers are held back meanwhile, for at most this time.
         hold_ms: u64,

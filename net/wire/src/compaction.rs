@@ -1,5 +1,5 @@
-//! The messages that start and observe compaction. Only a node that knows them has compacted topics, so they need no
-//! feature bit.
+//! The messages that start and observe compaction. Only a node that knows them has compacted topics, so they
+//! need no feature bit.
 
 use crate::fields::{Field, Reader};
 use crate::message::message;

@@ -28,7 +28,8 @@ message! {
         /// The offline nodes among its replicas.
         offline: Vec<NodeId>,
     }
-    /// Requests the gaps that data losses have left in the offsets of partitions. It needs [`crate::node::FEATURE_GAPS`].
+    /// Requests the gaps that data losses have left in the offsets of partitions. It needs
+    /// [`crate::node::FEATURE_GAPS`].
     struct DescribeGapsRequest {
         /// The partitions.
         raft_groups: Vec<RaftGroupId>,

@@ -1,5 +1,6 @@
-//! The frame kinds of release 0.1.0, and the macros that declare a table of kinds. The types declared here are exhaustive and
-//! exported by the client crate, so they are frozen: new kinds go into [`crate::node`]. Numbers are never reused.
+//! The frame kinds of release 0.1.0, and the macros that declare a table of kinds. The types declared here
+//! are exhaustive and exported by the client crate, so they are frozen: new kinds go into [`crate::node`].
+//! Numbers are never reused.
 
 use crate::*;
 use bytes::Bytes;
@@ -45,7 +46,8 @@ pub enum Role {
     Push,
 }
 
-/// Declares the types of a table in the calling module, with the `Request` trait and the codec functions of that module.
+/// Declares the types of a table in the calling module, with the `Request` trait and the codec functions of
+/// that module.
 macro_rules! table {
     (
         requests { $($(#[$doc:meta])* $name:ident = $number:literal, $request:ident => $reply:ident, $flow:ident, $by:ident, since $since:literal;)* }

@@ -23,8 +23,8 @@ pub use crate::transactions::*;
 
 /// The feature bit with which a client accepts [`Skip`] frames.
 pub const FEATURE_SKIP: u64 = 1;
-/// The feature bit of a node that knows the kinds from Authenticate to SecurityStatus, whether or not it runs with
-/// `--security`.
+/// The feature bit of a node that knows the kinds from Authenticate to SecurityStatus, whether or not it runs
+/// with `--security`.
 pub const FEATURE_SECURITY: u64 = 2;
 /// The feature bit with which a client accepts [`Compacted`] frames.
 pub const FEATURE_COMPACTED: u64 = 4;
@@ -145,7 +145,8 @@ kinds! {
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.
         Skip = 0x4004, since 1;
-        /// A subscription's partition is compacted, only with [`FEATURE_COMPACTED`]; the correlation is its handle.
+        /// A subscription's partition is compacted, only with [`FEATURE_COMPACTED`]; the correlation is its
+        /// handle.
         Compacted = 0x4005, since 1;
     }
 }

@@ -1,5 +1,5 @@
-//! Security messages: the login, and the administration of users, ACLs, quotas and the security mode. A node that
-//! reports [`FEATURE_SECURITY`](crate::node::FEATURE_SECURITY) accepts them in every protocol version.
+//! Security messages: the login, and the administration of users, ACLs, quotas and the security mode. A node
+//! that reports [`FEATURE_SECURITY`](crate::node::FEATURE_SECURITY) accepts them in every protocol version.
 
 mod fields;
 
@@ -165,7 +165,8 @@ message! {
         certificate_expiry: Option<UnixMillis>,
         /// When its CA's certificate expires.
         ca_expiry: Option<UnixMillis>,
-        /// Each member of its cluster, with its native `host:port` or an empty string. Empty on a standalone node.
+        /// Each member of its cluster, with its native `host:port` or an empty string. Empty on a standalone
+        /// node.
         members: Vec<(NodeId, String)>,
         /// The node's clients that the enforce mode would refuse.
         observed: Vec<ObservedClient>,

@@ -1,4 +1,5 @@
-//! The messages of transactions. A node that knows them has the feature bit [`crate::node::FEATURE_TRANSACTIONS`].
+//! The messages of transactions. A node that knows them has the feature bit
+//! [`crate::node::FEATURE_TRANSACTIONS`].
 
 use crate::CommitAsMemberRequest;
 use crate::fields::{Field, Reader, malformed, number};

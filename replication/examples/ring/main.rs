@@ -144,7 +144,8 @@ impl SeedSearch {
         let seconds = self.began.elapsed().as_secs_f64();
         report::counts(&self.counts);
         println!(
-            "{} seeds, {} events in {seconds:.1} s: {:.0} seeds/min, {:.0} events/s; healed in {} ticks at most, {:.0} in the mean",
+            "{} seeds, {} events in {seconds:.1} s: {:.0} seeds/min, {:.0} events/s; healed in {} ticks at \
+             most, {:.0} in the mean",
             self.seeds,
             self.events,
             self.seeds as f64 / seconds * 60.0,

@@ -32,7 +32,9 @@ pub(crate) fn tell(seed: u64, mode: &Mode, failure: &Failure) {
         }
     }
     println!(
-        "\nagain: cargo run --release -p flumen-replication --example ring -- --seed {seed} --mode {} --trace\n",
+        "\n\
+         again: cargo run --release -p flumen-replication --example ring -- --seed {seed} --mode {} \
+         --trace\n",
         mode.name
     );
 }

@@ -39,8 +39,8 @@ impl Driver {
     /// replicates. All promotions and removals then happen in one change, except that a departing leader
     /// transfers its leadership first, so no election timeout is needed.
     ///
-    /// `colocated` is another replica on this leader's node. It does not vote beside the leader, since that node's
-    /// failure would then cost two votes: the next leader exchanges the two.
+    /// `colocated` is another replica on this leader's node. It does not vote beside the leader, since that
+    /// node's failure would then cost two votes: the next leader exchanges the two.
     ///
     /// The caller guarantees that each id still has its original disk, because a removed id may be added
     /// again.

@@ -1,7 +1,8 @@
-//! Early apply: a leader hands out entries that its followers have committed, while its own write is in flight.
+//! Early apply: a leader hands out entries that its followers have committed, while its own write is in
+//! flight.
 //!
-//! The `raft` crate does not learn of it. Its own applied index still follows the durable log, so the entries stay in
-//! memory, and in the log, until then.
+//! The `raft` crate does not learn of it. Its own applied index still follows the durable log, so the entries
+//! stay in memory, and in the log, until then.
 
 use super::Driver;
 use crate::entry::{Entry, EntryKind};
@@ -12,8 +13,9 @@ const PENDING_WRITES_MAX: usize = 4096;
 const PENDING_BYTES_MAX: usize = 4 << 20;
 
 impl Driver {
-    /// Continues [`Driver::take_committed`] with this leader's own entries that are not durable here yet, up to the next
-    /// configuration change. The caller must make nothing that results from them durable before they are.
+    /// Continues [`Driver::take_committed`] with this leader's own entries that are not durable here yet, up
+    /// to the next configuration change. The caller must make nothing that results from them durable before
+    /// they are.
     pub fn take_committed_early(&mut self, out: &mut Vec<Entry>) {
         assert!(self.committed.is_empty(), "the durable entries come first");
         if !self.is_leader() || !self.in_flight.is_within(PENDING_WRITES_MAX, PENDING_BYTES_MAX) {

@@ -1,4 +1,5 @@
-//! Hints, which a follower sends with its heartbeat responses. They affect latency, and never safety or the ISR.
+//! Hints, which a follower sends with its heartbeat responses. They affect latency, and never safety or the
+//! ISR.
 
 use super::{Candidacy, Driver};
 use crate::ids::{Index, ReplicaId};
@@ -39,7 +40,8 @@ impl Hints {
         self.reader_ticks_left > 0
     }
 
-    /// Sets the members whose nodes are down. A leader quiesces without them, so the caller must wake it when one returns.
+    /// Sets the members whose nodes are down. A leader quiesces without them, so the caller must wake it when
+    /// one returns.
     pub fn set_down(&mut self, members: Vec<ReplicaId>) {
         self.down = members;
     }
@@ -99,8 +101,8 @@ impl Driver {
         (self.candidacy != Candidacy::Willing, self.hints.own())
     }
 
-    /// Makes a quiesced follower repeat its last heartbeat response if that is outdated, since no heartbeat asks for
-    /// one. Returns whether it does.
+    /// Makes a quiesced follower repeat its last heartbeat response if that is outdated, since no heartbeat
+    /// asks for one. Returns whether it does.
     pub fn report_changed_state(&mut self) -> bool {
         let has_changed = !self.is_leader() && self.is_quiesced() && self.hints.reported != self.own_state();
         if has_changed {
@@ -129,8 +131,8 @@ impl Driver {
         }
     }
 
-    /// Sets whether this replica fails to reach the object store. Such a leader stays awake, to learn whether its
-    /// followers do.
+    /// Sets whether this replica fails to reach the object store. Such a leader stays awake, to learn whether
+    /// its followers do.
     pub fn set_lacks_store(&mut self, lacks_store: bool) {
         self.hints.lacks_store = lacks_store;
         if lacks_store && self.is_leader() {

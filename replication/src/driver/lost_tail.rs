@@ -1,5 +1,6 @@
-//! A follower that has lost entries which it had acknowledged. That happens if the last write before a crash is corrupt,
-//! because it then looks torn. Raft would panic at the next heartbeat, and never send the entries again.
+//! A follower that has lost entries which it had acknowledged. That happens if the last write before a crash
+//! is corrupt, because it then looks torn. Raft would panic at the next heartbeat, and never send the entries
+//! again.
 
 use super::Driver;
 use crate::ids::Term;
@@ -9,8 +10,8 @@ use raft::eraftpb::{Message, MessageType};
 const LOST_TAIL: u64 = 0;
 
 impl Driver {
-    /// Whether a leader has another entry where this replica has a committed one. A voter that had lost its tail has
-    /// then elected it, and Raft would acknowledge its entries without storing them.
+    /// Whether a leader has another entry where this replica has a committed one. A voter that had lost its
+    /// tail has then elected it, and Raft would acknowledge its entries without storing them.
     pub fn conflicts_with_committed(&self, crate::Message(m): &crate::Message) -> bool {
         let log = &self.raw.raft.raft_log;
         let covered = m.entries.iter().take_while(|entry| entry.index <= log.committed);

@@ -86,8 +86,9 @@ impl Driver {
         self.responses.advance(ticks, self.config.election_ticks, self.commit());
     }
 
-    /// Accounts for ticks that a quiesced leader did not get. `silence` gives the ticks since a member's node has
-    /// last heard this one, which is as good as a response if the caller has seen no gap of an election timeout.
+    /// Accounts for ticks that a quiesced leader did not get. `silence` gives the ticks since a member's node
+    /// has last heard this one, which is as good as a response if the caller has seen no gap of an election
+    /// timeout.
     pub fn skip_ticks(&mut self, ticks: u64, silence: impl Fn(ReplicaId) -> u64) {
         let now = self.responses.ticks + ticks;
         for (id, at, _) in &mut self.responses.last {

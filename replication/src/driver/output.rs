@@ -19,8 +19,8 @@ impl Driver {
     /// batching them produces fewer journal groups.
     pub fn take_ready(&mut self) -> Option<Ready> {
         self.pump();
-        // A leader stores the commit of batches with its next entries, or at its next tick. One without other members needs
-        // no tick, since recovery commits all its durable entries.
+        // A leader stores the commit of batches with its next entries, or at its next tick. One without other
+        // members needs no tick, since recovery commits all its durable entries.
         let writes =
             !self.backlog.is_empty() && (self.backlog.must_sync || self.is_commit_due || !self.is_leader());
         if !writes && !self.in_flight.has_released() {
@@ -50,7 +50,8 @@ impl Driver {
             self.announce_commit();
             let messages = std::mem::take(&mut self.raw.raft.msgs);
             if !self.raw.has_ready() {
-                // Messages alone need no Ready, which is expensive. As there, only a leader's precede its writes.
+                // Messages alone need no Ready, which is expensive. As there, only a leader's precede its
+                // writes.
                 if !messages.is_empty() {
                     self.post(messages, self.is_leader());
                 }
@@ -190,7 +191,8 @@ impl Driver {
     }
 
     /// Moves the log start to `to`, which must be durable as the start. The entries up to it are never
-    /// requested again. Does nothing if the log already starts there or later, or if `to` is so far only applied early.
+    /// requested again. Does nothing if the log already starts there or later, or if `to` is so far only
+    /// applied early.
     ///
     /// # Panics
     /// If `to` is not applied, or differs from what [`Driver::point_at`] returns.

@@ -34,8 +34,8 @@ impl Quiescence {
 }
 
 impl Driver {
-    /// Quiesces an idle Raft group: this replica leads, and every present member has responded recently and is up to
-    /// date. Returns whether it is quiesced.
+    /// Quiesces an idle Raft group: this replica leads, and every present member has responded recently and
+    /// is up to date. Returns whether it is quiesced.
     pub fn quiesce(&mut self, basis: Liveness) -> bool {
         if !self.is_quiesced() && self.is_quiet() {
             self.quiesce = Some(Quiescence::of(self, basis, !self.hints.down.is_empty()));
@@ -62,7 +62,8 @@ impl Driver {
         (has_leader && (term, end) == (self.term(), self.last_index())).then_some(basis)
     }
 
-    /// Whether all present followers of a quiesced leader have confirmed its last heartbeat. Earlier releases never do.
+    /// Whether all present followers of a quiesced leader have confirmed its last heartbeat. Earlier releases
+    /// never do.
     pub fn have_all_quiesced(&self) -> bool {
         let has_confirmed =
             |at: u32| self.quiesce.is_some_and(|one| one.confirmed.unbounded_shr(at) & 1 != 0);
@@ -89,8 +90,8 @@ impl Driver {
         if self.is_leader() { 0 } else { self.raw.raft.election_elapsed as u64 }
     }
 
-    /// Reports that nothing has come from the leader's node for so many ticks. It counts only from a whole election
-    /// timeout on, because until then a node heartbeat can still renew the leader's lease.
+    /// Reports that nothing has come from the leader's node for so many ticks. It counts only from a whole
+    /// election timeout on, because until then a node heartbeat can still renew the leader's lease.
     pub fn note_leader_silence(&mut self, ticks: u64) {
         let timeout = self.config.election_ticks;
         if !self.is_leader() && self.quiescence() == Some(Liveness::NodeHeartbeats) && ticks >= timeout as u64
@@ -99,8 +100,8 @@ impl Driver {
         }
     }
 
-    /// Whether a leader could quiesce. A member that declines transfers is missing something, or must keep reporting
-    /// until it is healthy again. So must a slow one, and one without its object store.
+    /// Whether a leader could quiesce. A member that declines transfers is missing something, or must keep
+    /// reporting until it is healthy again. So must a slow one, and one without its object store.
     pub fn is_quiet(&self) -> bool {
         let end = self.last_index();
         let has_all = |id| {
@@ -133,7 +134,8 @@ impl Driver {
                 self.wake()
             }
             (MessageType::MsgHeartbeatResponse, None) => {}
-            // The leader may not hear that sender, and would keep its lease while this follower counted ticks.
+            // The leader may not hear that sender, and would keep its lease while this follower counted
+            // ticks.
             (MessageType::MsgRequestPreVote | MessageType::MsgRequestVote, _)
                 if !self.is_leader() && self.is_quiesced() && !self.members().all_have_log() => {}
             (MessageType::MsgHeartbeatResponse, Some(mark)) => {

@@ -1,9 +1,9 @@
-//! Receipts, with which a follower tells its leader that it has entries in memory before they are durable. They
-//! commit nothing, and only make room in Raft's window of appends in flight.
+//! Receipts, with which a follower tells its leader that it has entries in memory before they are durable.
+//! They commit nothing, and only make room in Raft's window of appends in flight.
 //!
-//! An entry of the leader's term that all voters have received survives one crash: the others are a majority, they
-//! accepted it before any later vote, and their writes complete. A mere majority is not enough, because the crashed
-//! replica can restart without the entry and vote for one that never had it.
+//! An entry of the leader's term that all voters have received survives one crash: the others are a majority,
+//! they accepted it before any later vote, and their writes complete. A mere majority is not enough, because
+//! the crashed replica can restart without the entry and vote for one that never had it.
 
 use super::Driver;
 use crate::ids::{Index, ReplicaId, Term};
@@ -35,8 +35,8 @@ impl Driver {
         self.sends_receipts = sends_receipts;
     }
 
-    /// The index up to which the entries of this leader's term survive the crash of any one replica, durable or not.
-    /// `None` on a follower, with fewer than three voters, and while the membership changes.
+    /// The index up to which the entries of this leader's term survive the crash of any one replica, durable
+    /// or not. `None` on a follower, with fewer than three voters, and while the membership changes.
     pub fn received_by_all(&self) -> Option<Index> {
         let conf = self.conf();
         if !self.is_leader()

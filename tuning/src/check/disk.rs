@@ -66,8 +66,8 @@ fn nomerges(root: &Root, disk: &Disk) -> Item {
 
 fn set(disk: &Disk, file: &str, value: &str) -> String {
     format!(
-        "As root: echo {value} > /sys/block/{0}/queue/{file}; to keep it, a udev rule: ACTION==\"add|change\", \
-         KERNEL==\"{0}\", ATTR{{queue/{file}}}=\"{value}\"",
+        "As root: echo {value} > /sys/block/{0}/queue/{file}; to keep it, a udev rule: \
+         ACTION==\"add|change\", KERNEL==\"{0}\", ATTR{{queue/{file}}}=\"{value}\"",
         disk.name
     )
 }

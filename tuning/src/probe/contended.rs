@@ -1,5 +1,5 @@
-//! Durable writes through io_uring while other threads use every CPU. Without FUA, a kernel worker completes an `RWF_DSYNC`
-//! write, and it has to wait for a CPU. Blocking calls do not show that.
+//! Durable writes through io_uring while other threads use every CPU. Without FUA, a kernel worker completes
+//! an `RWF_DSYNC` write, and it has to wait for a CPU. Blocking calls do not show that.
 
 use super::stats::Samples;
 use super::target::Target;

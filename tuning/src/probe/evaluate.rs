@@ -61,7 +61,8 @@ fn method(profile: &Profile) -> (DurableWrite, String) {
     }
     let ratio = (ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / ratios.len() as f64).exp();
     let results = format!(
-        "with one write in flight, p50 of O_DSYNC is {ratio:.2} times that of write and flush (mean over {} sizes)",
+        "with one write in flight, p50 of O_DSYNC is {ratio:.2} times that of write and flush (mean over {} \
+         sizes)",
         ratios.len()
     );
     if ratio >= FLUSH_GAIN_MIN {
@@ -71,7 +72,8 @@ fn method(profile: &Profile) -> (DurableWrite, String) {
     }
 }
 
-/// The advice that follows from the p50 of both methods on busy CPUs. Only the operator knows whether the node shares them.
+/// The advice that follows from the p50 of both methods on busy CPUs. Only the operator knows whether the
+/// node shares them.
 pub(super) fn on_busy_cpus(dsync: f64, flush: f64) -> String {
     let advice = if dsync > 2.0 * flush {
         ", so try durable_write = \"flush\" if the node shares its CPUs"
@@ -79,7 +81,8 @@ pub(super) fn on_busy_cpus(dsync: f64, flush: f64) -> String {
         ""
     };
     format!(
-        "; on busy CPUs, p50 of a 4 KiB write is {dsync:.0} µs with dsync and {flush:.0} µs with flush{advice}"
+        "; on busy CPUs, p50 of a 4 KiB write is {dsync:.0} µs with dsync and {flush:.0} µs with \
+         flush{advice}"
     )
 }
 

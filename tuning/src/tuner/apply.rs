@@ -1,4 +1,5 @@
-//! The writing and restoring of settings. Either may be killed at any point, and `undo` still restores everything.
+//! The writing and restoring of settings. Either may be killed at any point, and `undo` still restores
+//! everything.
 
 use super::undo_log::{Entry, UndoLog};
 use super::{Change, Outcome, read};

@@ -1,4 +1,5 @@
-//! The housekeeping CPUs: those that the administrator has not reserved, and that may therefore handle interrupts.
+//! The housekeeping CPUs: those that the administrator has not reserved, and that may therefore handle
+//! interrupts.
 
 use crate::check::cpu::{CPUS, parse_list};
 use crate::root::Root;
@@ -46,7 +47,8 @@ fn parse_mask(mask: &str) -> Option<BTreeSet<u16>> {
     Some((0..=u16::MAX).zip(bits).filter_map(|(cpu, is_set)| is_set.then_some(cpu)).collect())
 }
 
-/// Parses a list on the kernel command line. `N` is the last CPU, and `0-7:2/4` is the first two of every four.
+/// Parses a list on the kernel command line. `N` is the last CPU, and `0-7:2/4` is the first two of every
+/// four.
 fn parse_parameter(list: &str, last: u16) -> Option<BTreeSet<u16>> {
     let list = list.replace("all", "0-N").replace('N', &last.to_string());
     let mut cpus = BTreeSet::new();

@@ -47,7 +47,8 @@ pub(super) fn plan(planner: &mut Planner<'_>) {
         let queues = roles.iter().map(Vec::len).max().unwrap_or(0);
         if queues > 1 && targets.len() == 1 {
             planner.notes.push(format!(
-                "the {queues} queues of {card} share one CPU, which limits their throughput; leave more CPUs free, or use --skip irq"
+                "the {queues} queues of {card} share one CPU, which limits their throughput; leave more CPUs \
+                 free, or use --skip irq"
             ));
         }
         queues_placed += queues;
@@ -71,7 +72,9 @@ fn usable_cpus(planner: &mut Planner<'_>) -> Result<(BTreeSet<u16>, &'static str
             return Ok((&usable - shards, "Network interrupts stay off the CPUs that run shards."));
         }
         planner.notes.push(
-            "network interrupts may share CPUs with shards; leave some CPUs out of `cores`, and pass --config or --cores".into(),
+            "network interrupts may share CPUs with shards; leave some CPUs out of `cores`, and pass \
+             --config or --cores"
+                .into(),
         );
     }
     Ok((usable, "Each network queue interrupts one CPU, near its card if possible."))
@@ -86,8 +89,8 @@ fn name_of(root: &Root, table: &str, irq: u32) -> String {
     })
 }
 
-/// Groups a card's interrupts by role (receive, transmit, control), each in queue order. The names of one role differ only
-/// in their numbers: `virtio0-input.3`, `eth0-TxRx-3`, `mlx5_comp3@pci:0000:3b:00.0`.
+/// Groups a card's interrupts by role (receive, transmit, control), each in queue order. The names of one
+/// role differ only in their numbers: `virtio0-input.3`, `eth0-TxRx-3`, `mlx5_comp3@pci:0000:3b:00.0`.
 fn by_role(named: impl Iterator<Item = (u32, String)>) -> Vec<Vec<u32>> {
     let mut roles: BTreeMap<String, BTreeSet<(Vec<u32>, u32)>> = BTreeMap::new();
     for (irq, name) in named {

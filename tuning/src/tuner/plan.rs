@@ -37,7 +37,8 @@ pub(super) fn plan(root: &Root, args: &PlanArgs, applied: &Entries) -> (Vec<Chan
 }
 
 impl Planner<'_> {
-    /// Plans a value that depends on the untuned one. A setting that this kernel lacks, or that is already planned, is skipped.
+    /// Plans a value that depends on the untuned one. A setting that this kernel lacks, or that is already
+    /// planned, is skipped.
     fn derive(&mut self, path: &str, reason: &'static str, value: impl FnOnce(String) -> Option<String>) {
         let is_new = self.changes.iter().all(|change| change.path != path);
         let Some(now) = read(self.root, path).filter(|_| is_new) else { return };
@@ -119,7 +120,8 @@ impl Planner<'_> {
                 Some("bfq" | "mq-deadline")
             ) {
                 self.notes.push(format!(
-                    "without a scheduler, {} ignores I/O priorities (ionice, the scrub); --skip disk keeps them",
+                    "without a scheduler, {} ignores I/O priorities (ionice, the scrub); --skip disk keeps \
+                     them",
                     disk.name
                 ));
             }

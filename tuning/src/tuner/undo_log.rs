@@ -1,5 +1,5 @@
-//! The durable record of the values that `apply` replaced. It is not in the data directory, because root writes back
-//! what it says, and the node's user must not control that.
+//! The durable record of the values that `apply` replaced. It is not in the data directory, because root
+//! writes back what it says, and the node's user must not control that.
 
 use crate::root::Root;
 use rustix::fs::{FlockOperation, flock};

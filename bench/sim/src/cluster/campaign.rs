@@ -145,7 +145,9 @@ impl Campaign {
         let name = verdict.plan.scenario;
         let outage = self.outage_max.as_millis();
         println!(
-            "\nagain: cargo run --profile simulation -p flumen-sim -- --cluster --seed {seed} --scenario {name} --outage-ms {outage} --trace"
+            "\n\
+             again: cargo run --profile simulation -p flumen-sim -- --cluster --seed {seed} --scenario \
+             {name} --outage-ms {outage} --trace"
         );
     }
 }

@@ -1,5 +1,5 @@
-//! The scenario in which a seed chooses any combination of features. They meet on the topic of `transactions`.
-//! Queues and compaction also add their own topics, which have stricter checks.
+//! The scenario in which a seed chooses any combination of features. They meet on the topic of
+//! `transactions`. Queues and compaction also add their own topics, which have stricter checks.
 
 use super::fault::{ClusterFault, FaultKind, Target};
 use super::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX, draw_fault};
@@ -43,7 +43,8 @@ const FEATURES: [Feature; 8] = [
 
 pub(super) const SCENARIO: ClusterScenario = targeted(
     "combined",
-    "Any combination of transactions, queues, share groups, compaction, retention, backup, reassignment and corruption.",
+    "Any combination of transactions, queues, share groups, compaction, retention, backup, reassignment and \
+     corruption.",
     &topology::KINDS,
     combine,
 );

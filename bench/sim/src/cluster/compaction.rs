@@ -1,6 +1,6 @@
-//! A compacted topic beside the main topic. One writer updates and deletes keys, consumers read it, and copies
-//! of the disks are checked at random moments and after every crash. After all faults have ended, every replica
-//! must hold exactly what the naive model leaves.
+//! A compacted topic beside the main topic. One writer updates and deletes keys, consumers read it, and
+//! copies of the disks are checked at random moments and after every crash. After all faults have ended,
+//! every replica must hold exactly what the naive model leaves.
 
 mod admin;
 mod backup;

@@ -406,7 +406,8 @@ impl ClusterContext {
         self.sim_nodes.iter().for_each(|sim_node| {
             self.observed.disks.borrow_mut().search(sim_node.number, sim_node.machine.world())
         });
-        // A large batch is in its segment before its reference is durable, so only a late ack counts segments.
+        // A large batch is in its segment before its reference is durable, so only a late ack counts
+        // segments.
         let is_late = self.backend.now().0 - acked.since > Duration::from_secs(1).as_nanos() as u64;
         let has = |sim_node: &&Rc<SimNode>| {
             has(sim_node) || (is_late && Disks::has_in_segment(sim_node.machine.world(), acked.sequence))

@@ -1,4 +1,5 @@
-//! Scenarios with slow and failed drives, racks and five replicas, and the operator who repairs and configures them.
+//! Scenarios with slow and failed drives, racks and five replicas, and the operator who repairs and
+//! configures them.
 
 use super::context::ClusterContext;
 use super::fault::{ClusterFault, FaultKind, Target};
@@ -152,7 +153,8 @@ async fn set(context: &ClusterContext, node: Option<NodeId>, key: &str, value: &
     }
 }
 
-/// Fails a node's second drive. After the fault's duration, the operator stops the node and replaces or repairs the drive.
+/// Fails a node's second drive. After the fault's duration, the operator stops the node and replaces or
+/// repairs the drive.
 pub(super) async fn fail_drive(context: &ClusterContext, sim_node: &SimNode, fault: &ClusterFault) {
     if !sim_node.is_used() {
         return;

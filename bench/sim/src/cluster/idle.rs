@@ -1,5 +1,5 @@
-//! The scenario whose faults hit a quiesced partition. Under a steady load, the next append wakes a leader and follows
-//! the journal's last write, which hides any mistake in the rules for both.
+//! The scenario whose faults hit a quiesced partition. Under a steady load, the next append wakes a leader
+//! and follows the journal's last write, which hides any mistake in the rules for both.
 
 use super::context::Observations;
 use super::impatient::site::Site;
@@ -18,7 +18,8 @@ use std::time::Duration;
 
 pub(super) const SCENARIO: ClusterScenario = targeted(
     "idle",
-    "The leader of an idle partition fails or is cut off, also while a follower is down; a last write is corrupt.",
+    "The leader of an idle partition fails or is cut off, also while a follower is down; a last write is \
+     corrupt.",
     &[],
     |rng, plan| {
         plan.nodes = 3;

@@ -1,6 +1,7 @@
-//! The scenario with an operator who runs commands at any moment, and waits for none to take effect. The operator also
-//! clones the cluster and returns it to old snapshots, while its store loses objects. In the end, each acknowledged record
-//! must be readable, unless it was trimmed, or the seed has destroyed its last copy and the status says so.
+//! The scenario with an operator who runs commands at any moment, and waits for none to take effect. The
+//! operator also clones the cluster and returns it to old snapshots, while its store loses objects. In the
+//! end, each acknowledged record must be readable, unless it was trimmed, or the seed has destroyed its last
+//! copy and the status says so.
 
 mod commands;
 pub(super) mod site;
@@ -23,7 +24,8 @@ use std::time::Duration;
 
 pub(super) const SCENARIO: ClusterScenario = targeted(
     "impatient",
-    "An operator runs commands at any moment, and starts clones and old snapshots beside a store that loses objects.",
+    "An operator runs commands at any moment, and starts clones and old snapshots beside a store that loses \
+     objects.",
     &[],
     |rng, plan| {
         plan.nodes = [1, 3, 4][rng.index(3)];
@@ -58,7 +60,8 @@ struct Operator {
     snapshot: (Vec<MemWorld>, Ledger),
     /// The tiered partitions that may lack the only copy of an object.
     damaged: BTreeSet<u32>,
-    /// The tiered partitions whose old objects a trim or a repair has made unnecessary. A snapshot still needs them.
+    /// The tiered partitions whose old objects a trim or a repair has made unnecessary. A snapshot still
+    /// needs them.
     rewritten: BTreeSet<u32>,
 }
 
@@ -191,7 +194,8 @@ impl Operator {
             } else {
                 let next = log.map(|log| log.next);
                 let what = format!(
-                    "{topic}/{partition} lacks record {number} at offset {offset}; the reader is at {next:?}, and {TIERED} reports {report}"
+                    "{topic}/{partition} lacks record {number} at offset {offset}; the reader is at \
+                     {next:?}, and {TIERED} reports {report}"
                 );
                 return self.report(Invariant::AckedRecordsPresent, what);
             }

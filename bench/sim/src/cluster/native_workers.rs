@@ -1,4 +1,5 @@
-//! A queue with the shipped worker engines. Some jobs take several lock durations, so they depend on the renewals.
+//! A queue with the shipped worker engines. Some jobs take several lock durations, so they depend on the
+//! renewals.
 
 use super::context::ClusterContext;
 use super::fault::FaultKind;

@@ -134,7 +134,8 @@ async fn count_heartbeats(backend: &MemBackend, nodes: &[Node], when: &str, repo
     backend.sleep(Duration::from_secs(1) - POLL_INTERVAL).await;
     let sent = look(backend, nodes).await.1 - before;
     report(format!(
-        "{when}: each node has {} connections, and sends {} frames per second with {} Raft heartbeats and responses",
+        "{when}: each node has {} connections, and sends {} frames per second with {} Raft heartbeats and \
+         responses",
         nodes.iter().map(|node| node.process.connections()).sum::<usize>() / nodes.len(),
         (writes() - writes_before) / nodes.len() as u64,
         sent / nodes.len() as u64

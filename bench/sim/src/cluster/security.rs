@@ -1,6 +1,6 @@
-//! The security scenario. The cluster enforces ACLs, and the usual clients log in as the admin. Beside them, an
-//! operator adds tenants (users with rights on one topic) and revokes their rights, while their clients keep
-//! trying. Links are plain and count as TLS; logins, ACLs and quotas are the shipped code.
+//! The security scenario. The cluster enforces ACLs, and the usual clients log in as the admin. Beside them,
+//! an operator adds tenants (users with rights on one topic) and revokes their rights, while their clients
+//! keep trying. Links are plain and count as TLS; logins, ACLs and quotas are the shipped code.
 
 mod admin;
 mod tenant;
@@ -46,7 +46,8 @@ struct SharedTopic {
     revocations: RefCell<Revocations>,
 }
 
-/// Makes the cluster enforce and starts the operator, if the plan has security. Returns the operator's progress.
+/// Makes the cluster enforce and starts the operator, if the plan has security. Returns the operator's
+/// progress.
 pub(super) async fn begin(context: &Rc<ClusterContext>) -> Option<Rc<Progress>> {
     if !context.plan.has_security {
         return None;

@@ -1,5 +1,5 @@
-//! A topic of one partition that allows memory acks, beside the main topic. Two native producers write to it, plainly
-//! or at expected offsets. At the end, its log must agree with every result that they received.
+//! A topic of one partition that allows memory acks, beside the main topic. Two native producers write to it,
+//! plainly or at expected offsets. At the end, its log must agree with every result that they received.
 
 mod scenarios;
 

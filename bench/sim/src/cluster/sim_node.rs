@@ -432,7 +432,8 @@ impl SimNode {
             let node = self.number + 1;
             if let Some(error) = running.seen.failed.get() {
                 context.log(|| format!("node {node} exits with an error: {:?} {error}", error.code));
-                // A stop request ends the wait to join with this error. The binary ignores it, and exits with 0.
+                // A stop request ends the wait to join with this error. The binary ignores it, and exits
+                // with 0.
                 let was_stopped = running.handle.is_stopped() && error.code == flumen_model::Code::Closed;
                 if !self.may_fail.get() && !self.is_removed() && !was_stopped {
                     context.report(

@@ -1,5 +1,6 @@
-//! A second cluster that mirrors the first while that runs the scenario `combined`. It has faults of its own, and a lossy
-//! link to its source. Half of the seeds force its promotion at a random moment, and the others promote it at the end.
+//! A second cluster that mirrors the first while that runs the scenario `combined`. It has faults of its own,
+//! and a lossy link to its source. Half of the seeds force its promotion at a random moment, and the others
+//! promote it at the end.
 
 mod applications;
 pub(super) mod reader;

@@ -1,5 +1,5 @@
-//! The scenario `combined` with its topic tiered to a faulty store. One reader follows the log, and another keeps reading it
-//! from the start. At the end the topic is restored from the store, and compared too.
+//! The scenario `combined` with its topic tiered to a faulty store. One reader follows the log, and another
+//! keeps reading it from the start. At the end the topic is restored from the store, and compared too.
 
 use super::context::ClusterContext;
 use super::plan::ClusterScenario;

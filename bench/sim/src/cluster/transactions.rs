@@ -1,6 +1,7 @@
-//! A topic with transactions beside the main topic. Producers of both Kafka protocols and the native one commit,
-//! abort and abandon transactions, while consumers check what they see. At the end, the topic and each restored
-//! backup must consist of whole transactions. The scenario `combined` adds the other features to this topic.
+//! A topic with transactions beside the main topic. Producers of both Kafka protocols and the native one
+//! commit, abort and abandon transactions, while consumers check what they see. At the end, the topic and
+//! each restored backup must consist of whole transactions. The scenario `combined` adds the other features
+//! to this topic.
 
 mod contents;
 mod kafka_producer;
@@ -142,8 +143,8 @@ impl TransactionalTopic {
         all.len() - 1
     }
 
-    /// The key and value of a transaction's next record. Committed keys are unique, so compaction must keep them all.
-    /// A transaction that will not commit takes the keys of another.
+    /// The key and value of a transaction's next record. Committed keys are unique, so compaction must keep
+    /// them all. A transaction that will not commit takes the keys of another.
     fn next_record(&self, index: usize, commits: bool, rng: &mut Rng) -> (Vec<u8>, Vec<u8>) {
         let records = &mut self.history.borrow_mut().0[index].records;
         *records += 1;

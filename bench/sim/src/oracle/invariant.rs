@@ -28,8 +28,8 @@ pub enum Invariant {
     OneOwnerPerGeneration,
     /// A former member of a consumer group cannot commit.
     FormerMembersFenced,
-    /// A mirror has its source's committed records at their offsets, and no others. After a clean promotion, each kind
-    /// of consumer continues where it would have at the source.
+    /// A mirror has its source's committed records at their offsets, and no others. After a clean promotion,
+    /// each kind of consumer continues where it would have at the source.
     MirrorMatchesSource,
     /// A mirror of a quiet source can be promoted, and then stores what producers send.
     MirrorPromotes,
@@ -99,8 +99,8 @@ pub enum Invariant {
     KeysInOrder,
     /// No job is delivered before its due time, while the clocks are right.
     NeverEarly,
-    /// Once a node has applied the revocation of a user's rights or its deletion, the user gets no newer record
-    /// from that node, and the node accepts no newer record from it.
+    /// Once a node has applied the revocation of a user's rights or its deletion, the user gets no newer
+    /// record from that node, and the node accepts no newer record from it.
     RevocationHolds,
     /// A client without rights neither reads nor writes.
     NoAccessWithoutRights,
@@ -118,13 +118,16 @@ pub enum Invariant {
     ConsumersReachTheEnd,
     /// After faults end, every replica holds exactly what the naive model leaves, and no replaced file.
     CompactionCompletes,
-    /// A transaction's records and offsets are all visible or all invisible, and visible if its commit was acked.
+    /// A transaction's records and offsets are all visible or all invisible, and visible if its commit was
+    /// acked.
     AllOrNothing,
     /// No consumer of committed data sees a record or an offset of an open or aborted transaction.
     NoAbortedRead,
-    /// The last stable offset never moves back, waits for no finished transaction, and reaches the end after faults end.
+    /// The last stable offset never moves back, waits for no finished transaction, and reaches the end after
+    /// faults end.
     LastStableOffsetAdvances,
-    /// A conditional append is stored at its offset if it was acked, and nowhere if it or one before it was refused.
+    /// A conditional append is stored at its offset if it was acked, and nowhere if it or one before it was
+    /// refused.
     OneWinnerPerOffset,
     /// The simulated process never panics.
     NoPanic,

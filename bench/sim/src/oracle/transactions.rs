@@ -105,7 +105,8 @@ impl History {
             let offset = contents.offsets.get(&writer);
             if !is_whole || (has_offset && offset < Some(&index)) {
                 let detail = format!(
-                    "transaction {index} has the records {found:?} of {records}, and its group the offset {offset:?}"
+                    "transaction {index} has the records {found:?} of {records}, and its group the offset \
+                     {offset:?}"
                 );
                 return violation(Invariant::AllOrNothing, detail);
             }

@@ -1,4 +1,5 @@
-//! The search for a smaller plan that violates the same invariant. Each attempt is a full run, so their number is bounded.
+//! The search for a smaller plan that violates the same invariant. Each attempt is a full run, so their
+//! number is bounded.
 
 use crate::oracle::{Invariant, Violation};
 

@@ -33,7 +33,8 @@ pub struct EngineState<E> {
     sockets: BTreeSet<SocketId>,
 }
 
-/// An engine that outlives the runs of the machine. The lock is never contended: everything runs on one thread.
+/// An engine that outlives the runs of the machine. The lock is never contended: everything runs on one
+/// thread.
 #[derive(Debug)]
 pub struct SharedEngine<E>(Arc<Mutex<EngineState<E>>>);
 

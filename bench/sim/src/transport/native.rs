@@ -79,8 +79,8 @@ impl NativeClient {
         NativeClient { node: Some(node), ..NativeClient::new(backend, name) }
     }
 
-    /// Logs in on each connection, if `security` has credentials. A failed login counts as a failed connection.
-    /// The client does not follow leaders, so the node forwards its requests.
+    /// Logs in on each connection, if `security` has credentials. A failed login counts as a failed
+    /// connection. The client does not follow leaders, so the node forwards its requests.
     pub fn with_security(self, security: Security) -> NativeClient {
         NativeClient { security: Some(security), ..self }
     }

@@ -1,5 +1,5 @@
-//! A future adapter that stores the inner future once. An `async` block would store it twice, which adds up in every
-//! idle connection.
+//! A future adapter that stores the inner future once. An `async` block would store it twice, which adds up
+//! in every idle connection.
 
 use pin_project_lite::pin_project;
 use std::future::Future;

@@ -1,6 +1,6 @@
-//! A core's memory for direct I/O and for cached batches. It consists of huge pages if the kernel grants them: a device
-//! transfers one physical run several times faster than scattered 4 KiB pages. The arena grows with use, and keeps its
-//! memory until its core has stopped and its last extent is dropped.
+//! A core's memory for direct I/O and for cached batches. It consists of huge pages if the kernel grants
+//! them: a device transfers one physical run several times faster than scattered 4 KiB pages. The arena grows
+//! with use, and keeps its memory until its core has stopped and its last extent is dropped.
 
 use super::free_list::FreeList;
 use crossbeam_queue::SegQueue;
@@ -121,7 +121,8 @@ impl Arena {
     }
 }
 
-/// After this thread's arena has grown, a job for another thread that faults in the pages that it will need next.
+/// After this thread's arena has grown, a job for another thread that faults in the pages that it will need
+/// next.
 pub(super) fn take_prefault() -> Option<impl FnOnce() + Send> {
     ARENA.with_borrow_mut(|arena| {
         let range = Some(arena.ahead.clone()).filter(|range| !range.is_empty())?;
@@ -159,8 +160,8 @@ impl Extent {
 
     #[inline]
     pub(super) fn bytes(&self) -> &[u8] {
-        // SAFETY: the range is mapped, initialized and part of no other extent. Mutation needs a mutable borrow, and
-        // the kernel writes only while an operation owns the extent.
+        // SAFETY: the range is mapped, initialized and part of no other extent. Mutation needs a mutable
+        // borrow, and the kernel writes only while an operation owns the extent.
         unsafe { std::slice::from_raw_parts(with_exposed_provenance_mut(self.range.start), self.range.len()) }
     }
 

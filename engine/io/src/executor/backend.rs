@@ -152,7 +152,8 @@ impl IoBackend for CoreBackend {
             while let Some(fault_in) = arena::take_reserved() {
                 let began = this.now();
                 this.running.helper.call(fault_in).await;
-                // An idle priority would let the helper keep the kernel's lock of the address space while it waits for a CPU.
+                // An idle priority would let the helper keep the kernel's lock of the address space while it
+                // waits for a CPU.
                 this.sleep(3 * this.now().since(began)).await;
             }
         }));

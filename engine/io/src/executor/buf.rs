@@ -13,7 +13,8 @@ pub struct CoreBuf {
 }
 
 impl CoreBuf {
-    /// A buffer that may still hold its previous contents. Debug builds replace them with a pattern that tests look for.
+    /// A buffer that may still hold its previous contents. Debug builds replace them with a pattern that
+    /// tests look for.
     pub(crate) fn unzeroed(len: usize) -> CoreBuf {
         assert!(len > 0 && len.is_multiple_of(BLOCK_BYTES), "buffers are whole blocks, not {len} bytes");
         let mut extent = Extent::allocate(len);

@@ -83,7 +83,8 @@ impl Core {
         !self.spin.limit().is_zero()
     }
 
-    /// An unzeroed buffer. A helper faults in the arena's next pages, since zeroing a huge page would delay acks.
+    /// An unzeroed buffer. A helper faults in the arena's next pages, since zeroing a huge page would delay
+    /// acks.
     pub(super) fn buf(&self, len: usize) -> CoreBuf {
         let buf = CoreBuf::unzeroed(len);
         if let Some(prefault) = arena::take_prefault() {
@@ -97,7 +98,8 @@ impl Core {
         self: &Rc<Self>,
         future: F,
     ) -> TaskHandle<T> {
-        // async-task boxes a future of this size anyway. As trait objects, they all share one copy of its code.
+        // async-task boxes a future of this size anyway. As trait objects, they all share one copy of its
+        // code.
         if const { size_of::<F>() >= 2048 } {
             let boxed: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
             self.add_task(boxed)

@@ -70,7 +70,10 @@ impl Listener for CoreListener {
                     }
                 }
                 Err(e) if is_exhausted(&e) => {
-                    tracing::warn!(error = %e, "failed to accept a connection: out of file descriptors or memory; raise LimitNOFILE");
+                    tracing::warn!(
+                        error = %e,
+                        "failed to accept a connection: out of file descriptors or memory; raise LimitNOFILE"
+                    );
                     self.core.sleep_until(mono().plus(EXHAUSTED_WAIT)).await;
                 }
                 Err(e) if is_per_connection_error(&e) => {}

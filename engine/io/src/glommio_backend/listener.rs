@@ -52,7 +52,10 @@ async fn accept_all(backend: GlommioBackend, listener: TcpListener, accepted: Lo
             }
             Err(_) if accepted.is_closed() => return,
             Err(e) if is_exhausted(&e) => {
-                tracing::warn!(error = %e, "failed to accept a connection: out of file descriptors or memory; raise LimitNOFILE");
+                tracing::warn!(
+                    error = %e,
+                    "failed to accept a connection: out of file descriptors or memory; raise LimitNOFILE"
+                );
                 backend.sleep(EXHAUSTED_WAIT).await;
             }
             Err(e) if is_per_connection_error(&e) => {}

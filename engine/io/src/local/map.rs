@@ -14,7 +14,8 @@ pin_project! {
     }
 }
 
-/// Passes a future's output through a function. It stores the future once, where an `async` block stores it twice.
+/// Passes a future's output through a function. It stores the future once, where an `async` block stores it
+/// twice.
 pub fn map<F: Future, T, M: Fn(F::Output) -> T>(future: F, function: M) -> Map<F, M> {
     Map { future, function }
 }

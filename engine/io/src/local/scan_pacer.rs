@@ -1,5 +1,5 @@
-//! The pauses of a long scan that no client waits for. Yielding lets the core's other tasks run, but not the kernel
-//! threads on the same CPU that complete its writes.
+//! The pauses of a long scan that no client waits for. Yielding lets the core's other tasks run, but not the
+//! kernel threads on the same CPU that complete its writes.
 
 use crate::{IoBackend, Mono};
 use std::time::Duration;

@@ -47,7 +47,8 @@ impl Semaphore {
         if state.is_waking.get() || self.has_waiters() || state.available.get() == 0 {
             state.waiters.set(state.waiters.get() + 1);
             let _waiting = OnDrop::new(|| state.waiters.set(state.waiters.get() - 1));
-            // If a woken waiter is cancelled, `Notify` passes the wake-up on, or stores it for the next waiter.
+            // If a woken waiter is cancelled, `Notify` passes the wake-up on, or stores it for the next
+            // waiter.
             loop {
                 state.released.notified().await;
                 state.is_waking.set(false);

@@ -232,7 +232,8 @@ impl MemWorld {
         self.0.read_steps.step_nanos.set(step.as_nanos() as u64);
     }
 
-    /// Advances the monotonic clocks once, after so many readings, as if the process were paused within a task.
+    /// Advances the monotonic clocks once, after so many readings, as if the process were paused within a
+    /// task.
     pub fn jump_clock_after(&self, readings: u32, jump: Duration) {
         self.0.read_steps.jump.set(Some((readings, jump.as_nanos() as u64)));
     }

@@ -1,5 +1,5 @@
-//! The process's compute threads, for CPU-bound work that would stall a core. They start on first use and run at a
-//! low priority on any CPU of the process. A panic on one aborts the process, like one on a core.
+//! The process's compute threads, for CPU-bound work that would stall a core. They start on first use and run
+//! at a low priority on any CPU of the process. A panic on one aborts the process, like one on a core.
 
 use super::cores::abort_on_panic;
 use crate::local::Semaphore;
@@ -12,10 +12,11 @@ use std::sync::{Arc, LazyLock, Mutex};
 const JOBS_PER_CORE_MAX: usize = 16;
 const CPUS_PER_THREAD: usize = 4;
 const THREADS_MAX: usize = 4;
-/// How much nicer the threads are than the cores. That leaves them a tenth of a busy CPU. At idle priority, a node
-/// under full load would accept no new client.
+/// How much nicer the threads are than the cores. That leaves them a tenth of a busy CPU. At idle priority, a
+/// node under full load would accept no new client.
 const NICE_INCREMENT: i32 = 10;
-/// The longest time slice that Linux allows, since 6.12. A thread that wakes up preempts one with a longer slice at once.
+/// The longest time slice that Linux allows, since 6.12. A thread that wakes up preempts one with a longer
+/// slice at once.
 const SLICE_NANOS: u64 = 100_000_000;
 
 static QUEUE: LazyLock<Option<Sender<Runnable>>> = LazyLock::new(start_threads);
@@ -48,11 +49,15 @@ fn start_threads() -> Option<Sender<Runnable>> {
         std::thread::Builder::new().name("compute".to_owned()).spawn(move || {
             abort_on_panic();
             if let Some(cpus) = &cpus {
-                // SAFETY: the pointer and size describe `cpus`. If this fails, the thread stays on its creator's CPU.
+                // SAFETY: the pointer and size describe `cpus`. If this fails, the thread stays on its
+                // creator's CPU.
                 unsafe { libc::sched_setaffinity(0, size_of_val(cpus), cpus) };
             }
             if let Err(error) = lower_priority() {
-                tracing::warn!(%error, "failed to lower a compute thread's priority; logins may delay other requests");
+                tracing::warn!(
+                    %error,
+                    "failed to lower a compute thread's priority; logins may delay other requests"
+                );
             }
             while let Some(job) = next(&jobs) {
                 job.run();

@@ -15,7 +15,8 @@ const SPIN_MAX: Duration = Duration::from_micros(100);
 /// wake-up.
 pub const SPIN_DEDICATED: Duration = Duration::from_micros(50);
 
-/// The spin time of a core that sleeps only during durable writes. It yields its CPU to the kernel's workers between polls.
+/// The spin time of a core that sleeps only during durable writes. It yields its CPU to the kernel's workers
+/// between polls.
 pub const SPIN_ALWAYS: Duration = Duration::MAX;
 
 /// How a write is made durable.

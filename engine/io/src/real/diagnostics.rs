@@ -9,21 +9,23 @@ const DISABLED_SYSCTL: &str = "/proc/sys/kernel/io_uring_disabled";
 pub(crate) fn explain(e: &io::Error, kernel: &str, linux: &str) -> String {
     match e.raw_os_error() {
         Some(libc::ENOSYS) => format!(
-            "kernel {kernel} offers no io_uring, or a seccomp filter hides it: use Linux {linux} or newer and allow \
-             the system calls io_uring_setup, io_uring_enter and io_uring_register (in containers: the seccomp \
-             profile)"
+            "kernel {kernel} offers no io_uring, or a seccomp filter hides it: use Linux {linux} or newer \
+             and allow the system calls io_uring_setup, io_uring_enter and io_uring_register (in containers: \
+             the seccomp profile)"
         ),
         Some(libc::EPERM | libc::EACCES) => match disabled_by_sysctl() {
             Some(level) => format!(
-                "io_uring is switched off by the sysctl kernel.io_uring_disabled = {level}: set it to 0, or to 1 \
-                 and put this user into the group named by kernel.io_uring_group"
+                "io_uring is switched off by the sysctl kernel.io_uring_disabled = {level}: set it to 0, or \
+                 to 1 and put this user into the group named by kernel.io_uring_group"
             ),
-            None => "io_uring is forbidden, by a seccomp filter or a security module: allow the system calls \
-                     io_uring_setup, io_uring_enter and io_uring_register (in containers: the seccomp profile)"
-                .to_owned(),
+            None => {
+                "io_uring is forbidden, by a seccomp filter or a security module: allow the system calls \
+                io_uring_setup, io_uring_enter and io_uring_register (in containers: the seccomp profile)"
+                    .to_owned()
+            }
         },
-        Some(libc::ENOMEM) => "there is not enough lockable memory for a ring: set LimitMEMLOCK=infinity in the \
-                               systemd unit, or `ulimit -l 8192` before the start"
+        Some(libc::ENOMEM) => "there is not enough lockable memory for a ring: set LimitMEMLOCK=infinity in \
+            the systemd unit, or `ulimit -l 8192` before the start"
             .to_owned(),
         Some(libc::EMFILE | libc::ENFILE) => {
             "no file descriptor is left for a ring: raise LimitNOFILE".to_owned()

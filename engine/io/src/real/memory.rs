@@ -8,8 +8,8 @@ const RETAINED_BYTES: libc::c_int = 256 << 20;
 /// Only larger allocations use mmap. This is glibc's maximum threshold.
 #[cfg(target_env = "gnu")]
 const MAPPED_BYTES_MIN: libc::c_int = 32 << 20;
-/// The extra size by which an arena grows: a whole heap. With less, glibc unmaps an empty heap of a thread's arena whatever
-/// the trim threshold, which stalls the core, and then faults it in again.
+/// The extra size by which an arena grows: a whole heap. With less, glibc unmaps an empty heap of a thread's
+/// arena whatever the trim threshold, which stalls the core, and then faults it in again.
 #[cfg(target_env = "gnu")]
 const GROWTH_BYTES: libc::c_int = 64 << 20;
 

@@ -169,8 +169,8 @@ pub(super) async fn open<B: IoBackend>(backend: &B, spec: &JournalSpec, slot: us
     Ok(file)
 }
 
-/// Fills an open file with random data and fsyncs it. Within the first `existing_bytes` bytes, it skips the parts that
-/// are already written. It does not fsync the directory.
+/// Fills an open file with random data and fsyncs it. Within the first `existing_bytes` bytes, it skips the
+/// parts that are already written. It does not fsync the directory.
 pub(super) async fn fill<B: IoBackend>(
     backend: &B,
     spec: &JournalSpec,

@@ -212,7 +212,8 @@ impl Ring {
         self.free.extend(oldest.1);
     }
 
-    /// Whether a restart would find no free file, although several are. Only the next file's header records a release.
+    /// Whether a restart would find no free file, although several are. Only the next file's header records a
+    /// release.
     pub(crate) fn would_grow_at_restart(&self) -> bool {
         let header = &self.current().header;
         let recorded_live = header.seq - header.oldest_live_seq + 1;

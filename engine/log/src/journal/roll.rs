@@ -45,8 +45,8 @@ impl<B: IoBackend> Journal<B> {
         Ok(())
     }
 
-    /// Starts the next file with the next mark, if a restart would otherwise add a file. A quiet node never fills the
-    /// file that it has started with, so no header would record its releases.
+    /// Starts the next file with the next mark, if a restart would otherwise add a file. A quiet node never
+    /// fills the file that it has started with, so no header would record its releases.
     pub(crate) fn record_releases(&self) {
         if self.state.borrow().ring.would_grow_at_restart() {
             self.state.borrow_mut().rolls_at_mark = true;

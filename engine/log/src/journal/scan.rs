@@ -31,7 +31,8 @@ pub async fn scan<B: IoBackend>(
     for (slot, file) in &files {
         if let Err(error) = file.drop_cache().await {
             tracing::warn!(path = %spec.file_path(*slot).display(), %error,
-                "failed to drop the page cache of a journal file; after a disk error, reboot before starting the node");
+                "failed to drop the page cache of a journal file; after a disk error, reboot before starting \
+                 the node");
         }
     }
     // A killed process may have created a file without making its directory entry durable, and this process

@@ -1,5 +1,6 @@
-//! Staged journals, with which a backup run changes all shards atomically. The run writes its checkpoints to a new
-//! journal beside each current one, and only appends to the segments. One superblock update then commits them.
+//! Staged journals, with which a backup run changes all shards atomically. The run writes its checkpoints to
+//! a new journal beside each current one, and only appends to the segments. One superblock update then
+//! commits them.
 
 use super::sparse;
 use super::spec::JournalSpec;
@@ -27,7 +28,8 @@ pub(crate) async fn create<B: IoBackend>(backend: &B, current: &JournalSpec) -> 
     sparse::extend(backend, &staged).await.map(|()| staged)
 }
 
-/// Atomically sets the node name and replaces the current journals with the staged ones, which must be closed.
+/// Atomically sets the node name and replaces the current journals with the staged ones, which must be
+/// closed.
 ///
 /// # Errors
 /// The disk fails.
@@ -41,8 +43,8 @@ pub async fn commit<B: IoBackend>(
     finish(backend, data, &name, current).await
 }
 
-/// Puts the staged journals in place if the node name says that they are committed, and deletes them otherwise. It may
-/// be interrupted and repeated.
+/// Puts the staged journals in place if the node name says that they are committed, and deletes them
+/// otherwise. It may be interrupted and repeated.
 ///
 /// # Errors
 /// The disk fails.

@@ -550,12 +550,14 @@ impl<B: IoBackend> Journal<B> {
         self.state.borrow().ring.end()
     }
 
-    /// The LSNs between the recovered end and this process's first write; `None` if the journal was corrupt or is offline.
+    /// The LSNs between the recovered end and this process's first write; `None` if the journal was corrupt
+    /// or is offline.
     pub fn skipped(&self) -> Option<Range<Lsn>> {
         self.state.borrow().skipped.clone()
     }
 
-    /// An LSN that every later recovery reaches. It omits the last write, whose corruption would look like a torn tail.
+    /// An LSN that every later recovery reaches. It omits the last write, whose corruption would look like a
+    /// torn tail.
     pub fn proven_end(&self) -> Lsn {
         self.state.borrow().proven_end
     }

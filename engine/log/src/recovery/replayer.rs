@@ -265,8 +265,8 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
                 // still has the batches.
                 Err(error) if error.code == Code::DiskFull => {
                     partition_event!(error, log.label(), %error,
-                        "failed to flush a Raft group's recovered records to segments: the disk is full; they stay in \
-                         the journal")
+                        "failed to flush a Raft group's recovered records to segments: the disk is full; \
+                         they stay in the journal")
                 }
                 Err(error) => return Err(log.label().annotate(error)),
             }

@@ -1,6 +1,7 @@
-//! The backoff of consumers' reads. Few bytes in flight do not protect acks if the reads use up something else, such as the
-//! CPU time or the throughput quota of a virtual disk. So their rate falls too, once small journal writes become slow. The
-//! backoff doubles with each slow write and decays with each fast one, so about three writes in a thousand stay slow.
+//! The backoff of consumers' reads. Few bytes in flight do not protect acks if the reads use up something
+//! else, such as the CPU time or the throughput quota of a virtual disk. So their rate falls too, once small
+//! journal writes become slow. The backoff doubles with each slow write and decays with each fast one, so
+//! about three writes in a thousand stay slow.
 
 use crate::DeviceLoad;
 use flumen_io::Mono;
@@ -77,7 +78,8 @@ mod tests {
     const MIB: usize = 1 << 20;
     const UNLIMITED: usize = 10_000;
 
-    /// The MiB that a shard may read in a second, some milliseconds after another shard has made these writes.
+    /// The MiB that a shard may read in a second, some milliseconds after another shard has made these
+    /// writes.
     fn rate_after(writes_us: &[(usize, u64)], write_bytes: u64, append_rate: u64, later_ms: u64) -> usize {
         let device = DeviceLoad { append_rate: append_rate.into(), ..DeviceLoad::default() };
         let [writer, reader] = <[ReadBackoff; 2]>::default();

@@ -27,7 +27,8 @@ impl BatchRef {
 pub(crate) struct Cache {
     batches: VecDeque<BatchRef>,
     bytes: usize,
-    /// The part of `bytes` whose batches a trim, [`BATCHES_MAX`] or an earlier eviction has dropped. The shard counts it until its eviction.
+    /// The part of `bytes` whose batches a trim, [`BATCHES_MAX`] or an earlier eviction has dropped. The
+    /// shard counts it until its eviction.
     cleared_bytes: usize,
     /// The number of batches at the end that are not placed in a segment yet.
     pending: usize,
@@ -96,7 +97,8 @@ impl Cache {
     pub(crate) fn evict(&mut self, bytes: usize) -> usize {
         let cleared = self.cleared_bytes.min(bytes);
         let freed = cleared + self.drop_oldest(bytes - cleared);
-        // A follower's runs do not come in their order, so one can end within a batch. The next run has the rest.
+        // A follower's runs do not come in their order, so one can end within a batch. The next run has the
+        // rest.
         let surplus = freed.saturating_sub(bytes);
         self.cleared_bytes = self.cleared_bytes - cleared + surplus;
         self.bytes -= freed - surplus;
@@ -127,7 +129,8 @@ impl Cache {
         *self = Cache { bytes: self.bytes, cleared_bytes: self.bytes, ..Cache::new(start, last_evicted) };
     }
 
-    /// Records that batches up to `end` were backfilled or replaced in the segments without passing through the cache.
+    /// Records that batches up to `end` were backfilled or replaced in the segments without passing through
+    /// the cache.
     pub(crate) fn note_backfilled(&mut self, end: u64) {
         self.start = self.start.max(end);
     }

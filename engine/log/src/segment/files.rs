@@ -94,7 +94,8 @@ type BlockKey = (u64, SegmentId, u32);
 pub struct OpenFiles<B: IoBackend> {
     files: RefCell<Lru<FileKey, B::File>>,
     blocks: RefCell<Lru<BlockKey, Rc<IndexBlock>>>,
-    /// The bytes that followed the last batch of recent reads, by the offset at which their consumers continue.
+    /// The bytes that followed the last batch of recent reads, by the offset at which their consumers
+    /// continue.
     pub(super) remainders: RefCell<Lru<(u64, SegmentId, u64), ReadBuffer>>,
     next_owner: Cell<u64>,
     open_max: usize,

@@ -1,5 +1,5 @@
-//! The formats of segments: index files, checksum seeds, and the state that a checkpoint stores. These modules
-//! do no I/O. `FORMAT-segments.md` specifies the bytes.
+//! The formats of segments: index files, checksum seeds, and the state that a checkpoint stores. These
+//! modules do no I/O. `FORMAT-segments.md` specifies the bytes.
 
 pub(super) mod abort_span;
 pub(super) mod active;

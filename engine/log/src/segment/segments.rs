@@ -328,7 +328,8 @@ impl<B: IoBackend> Segments<B> {
         Offset(sealed.or_else(active).or_else(pending).unwrap_or(inner.end_offset.max(inner.trimmed_below)))
     }
 
-    /// The ranges of at least `offsets_min` offsets after `start` that lie between segments or unflushed batches.
+    /// The ranges of at least `offsets_min` offsets after `start` that lie between segments or unflushed
+    /// batches.
     pub fn gaps(&self, start: Offset, offsets_min: u64) -> Vec<(Offset, Offset)> {
         let inner = self.inner();
         let sealed = inner.sealed.iter().map(|segment| (segment.base_offset, segment.end_offset));

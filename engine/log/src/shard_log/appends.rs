@@ -146,8 +146,9 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Runs [`Segments::trim`](crate::segment::Segments::trim) once the commit of that log start offset is durable. After a
-    /// crash the replica would otherwise miss files that it believes to need, and report them as corrupt.
+    /// Runs [`Segments::trim`](crate::segment::Segments::trim) once the commit of that log start offset is
+    /// durable. After a crash the replica would otherwise miss files that it believes to need, and report
+    /// them as corrupt.
     ///
     /// # Errors
     /// An I/O error.

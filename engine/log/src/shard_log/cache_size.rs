@@ -1,5 +1,6 @@
-//! The current size limit of a shard's cache. The kernel zeroes each new page, which costs about as much CPU time as the
-//! rest of an append. So the cache mostly reuses its memory, until a miss shows that more is needed.
+//! The current size limit of a shard's cache. The kernel zeroes each new page, which costs about as much CPU
+//! time as the rest of an append. So the cache mostly reuses its memory, until a miss shows that more is
+//! needed.
 
 use flumen_model::node::limits::Limits;
 use std::cell::Cell;

@@ -191,9 +191,10 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(())
     }
 
-    /// Writes two checkpoints of a partition, each in its own journal write, and waits until they are durable.
-    /// Recovery falls back to the previous checkpoint if the newest is corrupt, so only then is it certain
-    /// that no earlier segment list returns. Returns false if the log closes or the partition is removed first.
+    /// Writes two checkpoints of a partition, each in its own journal write, and waits until they are
+    /// durable. Recovery falls back to the previous checkpoint if the newest is corrupt, so only then is it
+    /// certain that no earlier segment list returns. Returns false if the log closes or the partition is
+    /// removed first.
     pub(super) async fn checkpoint_twice(
         &self,
         log: &Rc<RaftGroupLog<B>>,

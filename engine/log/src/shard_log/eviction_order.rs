@@ -1,5 +1,5 @@
-//! The order in which a shard evicts its cached batches: the oldest first, but followers without consumers keep only a
-//! quarter of a full cache. They need it to serve the other replicas after an election. No I/O.
+//! The order in which a shard evicts its cached batches: the oldest first, but followers without consumers
+//! keep only a quarter of a full cache. They need it to serve the other replicas after an election. No I/O.
 
 use flumen_model::node::limits::CHUNK_BYTES;
 use std::collections::VecDeque;

@@ -1,7 +1,8 @@
 //! The contents of the journal's last write, which decide how soon it needs a mark.
 //!
-//! Until a mark or another write follows, corruption of a write looks like a torn one, and the replica forgets it. That
-//! loses nothing if the write has only batches that all replicas of their partitions have, so its mark can wait.
+//! Until a mark or another write follows, corruption of a write looks like a torn one, and the replica
+//! forgets it. That loses nothing if the write has only batches that all replicas of their partitions have,
+//! so its mark can wait.
 
 use super::LogEvents;
 use super::appends::AppendPurpose;

@@ -84,8 +84,8 @@ impl<B: IoBackend> ShardLog<B> {
                 warn,
                 log.label(),
                 bytes,
-                "partition has no quorum and too many uncommitted bytes to rewrite; journal files cannot be freed \
-                 until a majority of its replicas is back"
+                "partition has no quorum and too many uncommitted bytes to rewrite; journal files cannot be \
+                 freed until a majority of its replicas is back"
             );
         }
         Ok(())

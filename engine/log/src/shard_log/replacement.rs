@@ -162,8 +162,8 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(())
     }
 
-    /// Makes the output durable, and swaps it for all stored and missing records up to `to`, which must not be
-    /// inside a segment. There is no await after the swap, and the next checkpoint makes it durable.
+    /// Makes the output durable, and swaps it for all stored and missing records up to `to`, which must not
+    /// be inside a segment. There is no await after the swap, and the next checkpoint makes it durable.
     ///
     /// # Errors
     /// [`Code::NotReady`] if the range or the offsets of `origin` are not allowed, or an I/O error. The

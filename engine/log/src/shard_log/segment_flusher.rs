@@ -11,7 +11,8 @@ use flumen_model::{Code, Result};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The size of a flush beside large journal writes. Producers write in bulk if the scheduler allows this much.
+/// The size of a flush beside large journal writes. Producers write in bulk if the scheduler allows this
+/// much.
 const BULK_BYTES: usize = WRITE_GROUP_BYTES_MAX / 2;
 /// How often a postponed flush checks whether the burst is over.
 const POSTPONE_INTERVAL: Duration = Duration::from_millis(5);
@@ -60,8 +61,8 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(())
     }
 
-    /// Whether a partition has enough for a flush. A small flush delays small journal writes least, and a large one
-    /// costs the device less.
+    /// Whether a partition has enough for a flush. A small flush delays small journal writes least, and a
+    /// large one costs the device less.
     pub(super) fn is_worth_flushing(&self, unflushed: usize) -> bool {
         unflushed >= self.spec.limits.segment_flush_bytes && (unflushed >= BULK_BYTES || !self.is_bulk())
     }
@@ -70,8 +71,8 @@ impl<B: IoBackend> ShardLog<B> {
         self.open_files.scheduler.limit_beside_acks(self.backend.recent()) >= Some(BULK_BYTES)
     }
 
-    /// Whether a burst of this size may still have the device to itself. The journal bypass needs the flushes at once,
-    /// to extend its segments.
+    /// Whether a burst of this size may still have the device to itself. The journal bypass needs the flushes
+    /// at once, to extend its segments.
     fn may_postpone(&self, burst_bytes: u64) -> bool {
         burst_bytes < postponed_bytes_max(&self.spec)
             && self.stats.get().record_bytes - burst_bytes > self.bypass.wanted_at.get()

@@ -9,7 +9,8 @@ use std::path::Path;
 /// The position of the table in the superblock, which has one byte per shard.
 const TABLE_START: usize = BLOCK_BYTES - ShardLayout::SHARDS_MAX as usize;
 
-/// The index of each shard's data directory. Trailing zeros are left out, so that the layout of one directory is empty.
+/// The index of each shard's data directory. Trailing zeros are left out, so that the layout of one directory
+/// is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardLayout(Vec<u8>);
 
@@ -46,8 +47,8 @@ impl Superblock {
         (0..self.shards).map(ShardId).filter(move |shard| self.layout.directory_of(*shard) == directory)
     }
 
-    /// This superblock with more shards. Each directory gets one, and the rest go by free space: partitions are spread
-    /// evenly over shards, so the drives then fill at about the same time.
+    /// This superblock with more shards. Each directory gets one, and the rest go by free space: partitions
+    /// are spread evenly over shards, so the drives then fill at about the same time.
     pub fn with_shards(&self, shards: u16, free_bytes: &[u64]) -> Superblock {
         let mut counts =
             Vec::from_iter((0..free_bytes.len()).map(|index| self.shards_in(index).count() as u64));
@@ -69,8 +70,8 @@ impl Superblock {
         }
     }
 
-    /// Makes sure that both copies durably have this superblock's shards. A copy with fewer would hide the added ones if
-    /// the other became corrupt.
+    /// Makes sure that both copies durably have this superblock's shards. A copy with fewer would hide the
+    /// added ones if the other became corrupt.
     ///
     /// # Errors
     /// An I/O error.

@@ -58,8 +58,8 @@ impl BatchBuilder {
         })
     }
 
-    /// Replaces the limit before compression, without the cap of [`BatchBuilder::new`]. The caller must expect a finished batch
-    /// that is too large for any topic.
+    /// Replaces the limit before compression, without the cap of [`BatchBuilder::new`]. The caller must
+    /// expect a finished batch that is too large for any topic.
     #[must_use]
     pub fn with_uncompressed_limit(self, bytes_max: usize) -> BatchBuilder {
         BatchBuilder { bytes_max, ..self }
@@ -137,8 +137,8 @@ impl BatchBuilder {
         batch.freeze()
     }
 
-    /// Like [`BatchBuilder::finish`], and builds the next batch in `spare`. The returned buffer can be a spare once the
-    /// batch is dropped, so a caller with several batches in flight allocates nothing.
+    /// Like [`BatchBuilder::finish`], and builds the next batch in `spare`. The returned buffer can be a
+    /// spare once the batch is dropped, so a caller with several batches in flight allocates nothing.
     pub fn finish_and_swap(&mut self, mut spare: BytesMut) -> (Bytes, BytesMut) {
         spare.clear();
         (self.finish(), std::mem::replace(&mut self.open, spare))
@@ -256,7 +256,8 @@ fn too_large(bytes: usize, bytes_max: usize) -> Error {
     Error::new(
         Code::BatchTooLarge,
         format!(
-            "with this record the batch would have {bytes} bytes, over the limit of {bytes_max}; send smaller records or batches"
+            "with this record the batch would have {bytes} bytes, over the limit of {bytes_max}; send \
+             smaller records or batches"
         ),
     )
 }

@@ -1,5 +1,5 @@
-//! Validation of a producer's compressed batch: the payload must decompress, and hold exactly the records that the header
-//! counts. The work is done in short steps, so that the caller can yield between them.
+//! Validation of a producer's compressed batch: the payload must decompress, and hold exactly the records
+//! that the header counts. The work is done in short steps, so that the caller can yield between them.
 
 mod scanner;
 #[cfg(test)]
@@ -16,8 +16,9 @@ use scanner::RecordScanner;
 /// The decompressed bytes that one step scans at most.
 const SCAN_BYTES_MAX: usize = 32 * 1024;
 
-/// The validation of one compressed batch. It applies the rules that [`check_produced`](super::check_produced) applies to
-/// uncompressed records. It keeps no record, so there is no limit on the decompressed size.
+/// The validation of one compressed batch. It applies the rules that
+/// [`check_produced`](super::check_produced) applies to uncompressed records. It keeps no record, so there is
+/// no limit on the decompressed size.
 pub struct CompressedValidator<'a> {
     decoder: Box<dyn Decoder + 'a>,
     /// Bytes of the decoder's output that the scanner has seen.
@@ -55,8 +56,9 @@ impl<'a> CompressedValidator<'a> {
         self.scanner.keyless.unwrap_or_default()
     }
 
-    /// Does the next step, and returns true when the whole batch has proved valid. Fails with `InvalidBatch`, or with
-    /// `Busy` when the codec's window cannot be allocated. Must not be called again after true or an error.
+    /// Does the next step, and returns true when the whole batch has proved valid. Fails with `InvalidBatch`,
+    /// or with `Busy` when the codec's window cannot be allocated. Must not be called again after true or an
+    /// error.
     pub fn step(&mut self) -> Result<bool> {
         if self.scanned == self.decoder.output().len() {
             if !self.decoder.advance()? {

@@ -9,8 +9,8 @@ const ANY_SIZE: usize = BATCH_BYTES_HARD_MAX;
 
 /// Two records of producer 4711, epoch 3, sequence 42. An independent program encoded them, with its own
 /// CRC-32C implementation.
-const GOLDEN: &str = "0000000000000000 00000048 ffffffff 02 9fd99c58 0000 00000001 0000018bcfe56800 0000018bcfe56805 \
-    0000000000001267 0003 0000002a 00000002 1e000000026b0a68656c6c6f020268010c000a02010100";
+const GOLDEN: &str = "0000000000000000 00000048 ffffffff 02 9fd99c58 0000 00000001 0000018bcfe56800 \
+    0000018bcfe56805 0000000000001267 0003 0000002a 00000002 1e000000026b0a68656c6c6f020268010c000a02010100";
 
 fn golden() -> Vec<u8> {
     let digits: Vec<u8> = GOLDEN.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();

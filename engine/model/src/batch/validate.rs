@@ -123,7 +123,8 @@ fn check_producer(batch: &BatchView<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Accepts ordinary records without decoding them. `None` leaves the decision, and the error, to [`check_records`].
+/// Accepts ordinary records without decoding them. `None` leaves the decision, and the error, to
+/// [`check_records`].
 fn scan_records(batch: &BatchView<'_>) -> Option<Times> {
     let mut rest = batch.payload();
     let base = batch.base_timestamp();
@@ -182,7 +183,8 @@ fn too_large(bytes: usize, batch_bytes_max: usize) -> Error {
     Error::new(
         Code::BatchTooLarge,
         format!(
-            "the batch has {bytes} bytes, over the limit of {batch_bytes_max}; send smaller batches or raise max.message.bytes"
+            "the batch has {bytes} bytes, over the limit of {batch_bytes_max}; send smaller batches or raise \
+             max.message.bytes"
         ),
     )
 }

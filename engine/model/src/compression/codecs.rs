@@ -11,10 +11,11 @@ use zerocopy::{FromBytes, IntoBytes};
 
 /// Kafka's default level.
 pub(super) const ZSTD_LEVEL: i32 = 3;
-/// 128 MiB: the window that level 22 declares, and the largest that Kafka's broker and Java consumer accept. Only the part
-/// that output is written to becomes resident.
+/// 128 MiB: the window that level 22 declares, and the largest that Kafka's broker and Java consumer accept.
+/// Only the part that output is written to becomes resident.
 pub(super) const ZSTD_WINDOW_LOG_MAX: u32 = 27;
-/// 8 MiB, the window of level 19: the limit for readers that stay open while their caller yields, since there may be many.
+/// 8 MiB, the window of level 19: the limit for readers that stay open while their caller yields, since there
+/// may be many.
 const ZSTD_READER_WINDOW_LOG_MAX: u32 = 23;
 /// The Java library's framing: magic, version and oldest compatible version.
 pub(super) const SNAPPY_HEADER: [u8; 16] = *b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01";

@@ -1,5 +1,5 @@
-//! The streaming encoder of the cleaner. Each call compresses at most one small block, and returns its estimated cost in
-//! nanoseconds. The framings and levels are those of [`super::compress`].
+//! The streaming encoder of the cleaner. Each call compresses at most one small block, and returns its
+//! estimated cost in nanoseconds. The framings and levels are those of [`super::compress`].
 
 use super::codecs::{SNAPPY_BLOCK_BYTES, SNAPPY_HEADER, ZSTD_LEVEL, lz4_frame};
 use crate::batch::Compression;
@@ -14,7 +14,8 @@ use zstd::zstd_safe::{
 };
 
 const BLOCK_BYTES: usize = SNAPPY_BLOCK_BYTES;
-/// Gzip is ten times slower. Its calls need not end a block of the format, so small ones cost no compression ratio.
+/// Gzip is ten times slower. Its calls need not end a block of the format, so small ones cost no compression
+/// ratio.
 const GZIP_BLOCK_BYTES: usize = 2 * 1024;
 /// The estimated cost of setting up a codec for a payload.
 const START_NANOS: usize = 10_000;

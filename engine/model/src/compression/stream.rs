@@ -1,5 +1,5 @@
-//! Streaming decoders for validation. Each call does a bounded amount of work, also on input that produces no output, and
-//! memory is bounded by the codec's window and not by the decompressed size.
+//! Streaming decoders for validation. Each call does a bounded amount of work, also on input that produces no
+//! output, and memory is bounded by the codec's window and not by the decompressed size.
 
 mod gzip;
 mod lz4;
@@ -14,7 +14,8 @@ const STEP_BYTES: usize = 32 * 1024;
 
 /// A decoder of one batch's payload.
 pub trait Decoder {
-    /// Decodes some more and replaces [`Decoder::output`], possibly with nothing. Returns false at the end of the payload.
+    /// Decodes some more and replaces [`Decoder::output`], possibly with nothing. Returns false at the end of
+    /// the payload.
     fn advance(&mut self) -> Result<bool>;
 
     /// The bytes that the last successful [`Decoder::advance`] produced.

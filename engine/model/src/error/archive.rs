@@ -1,6 +1,6 @@
-//! The rkyv form of [`Code`]. Its types are exhaustive and exported by the client crate, and older nodes reject a tag
-//! that they do not know, so it is frozen at the codes of release 0.1.0. A later code is archived as an older one of
-//! the same [`Kind`].
+//! The rkyv form of [`Code`]. Its types are exhaustive and exported by the client crate, and older nodes
+//! reject a tag that they do not know, so it is frozen at the codes of release 0.1.0. A later code is
+//! archived as an older one of the same [`Kind`].
 
 use super::{Code, Kind};
 use rkyv::rancor::Fallible;

@@ -10,8 +10,8 @@ const TRANSIENT: &[Code] = &[NotReady, Busy, Timeout, NotLeader, WrongShard, Log
 /// APIs that a partition leader serves: Produce, Fetch, ListOffsets, DeleteRecords, OffsetForLeaderEpoch,
 /// DescribeProducers, ShareFetch, ShareAcknowledge and WriteTxnMarkers.
 const LEADER: &[i16] = &[PRODUCE, FETCH, LIST_OFFSETS, 21, 23, 61, SHARE_FETCH, SHARE_ACKNOWLEDGE, 27];
-/// APIs that the transaction coordinator serves: AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, TxnOffsetCommit and
-/// DescribeTransactions.
+/// APIs that the transaction coordinator serves: AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, TxnOffsetCommit
+/// and DescribeTransactions.
 const TRANSACTION: &[i16] = &[24, 25, 26, TXN_OFFSET_COMMIT, 65];
 /// APIs that the controller serves: CreateTopics, DeleteTopics, AlterConfigs, CreatePartitions,
 /// IncrementalAlterConfigs, and those that change ACLs, quotas and users.
@@ -43,7 +43,8 @@ const ANY: &[i16] = &[];
 const BY_API: &[(&[Code], &[i16], i16)] = &[
     // OFFSET_NOT_AVAILABLE: a new leader does not know its high watermark yet (KIP-207). All clients retry.
     (&[NotReady], &[LIST_OFFSETS], 78),
-    // REQUEST_TIMED_OUT: the batch may be stored. Producers read 6 and 56 as "not written", and resend even with `retries=0`.
+    // REQUEST_TIMED_OUT: the batch may be stored. Producers read 6 and 56 as "not written", and resend even
+    // with `retries=0`.
     (&[Timeout, Closed, LogFailed], &[PRODUCE], 7),
     // NOT_ENOUGH_REPLICAS: the batch was not written, and the leader is unchanged. librdkafka does not retry
     // 89.

@@ -1,5 +1,5 @@
-//! The refusal of a conditional append. Released programs construct [`Error`], so it cannot get a field for the
-//! partition's end. The last words of the message carry it, and are part of the protocol.
+//! The refusal of a conditional append. Released programs construct [`Error`], so it cannot get a field for
+//! the partition's end. The last words of the message carry it, and are part of the protocol.
 
 use super::{Code, Error};
 use crate::Offset;

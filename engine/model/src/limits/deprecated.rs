@@ -1,4 +1,5 @@
-//! The node's limits as release 0.1.0 exported them to clients. Frozen: new limits go into `node::limits` only.
+//! The node's limits as release 0.1.0 exported them to clients. Frozen: new limits go into `node::limits`
+//! only.
 #![allow(deprecated)]
 
 use crate::node;

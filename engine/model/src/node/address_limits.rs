@@ -1,4 +1,5 @@
-//! The connection limits of single client addresses, in the syntax of Kafka's `max.connections.per.ip.overrides`.
+//! The connection limits of single client addresses, in the syntax of Kafka's
+//! `max.connections.per.ip.overrides`.
 
 use std::collections::BTreeMap;
 use std::fmt;

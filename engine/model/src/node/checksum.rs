@@ -1,9 +1,9 @@
-//! CRC-32C of bytes that contain a batch, derived from the batch's own checksum without another pass over it. The
-//! values equal those of a pass. If the batch has changed in memory since it was verified, they do not match its bytes,
-//! so the next reader finds the corruption.
+//! CRC-32C of bytes that contain a batch, derived from the batch's own checksum without another pass over it.
+//! The values equal those of a pass. If the batch has changed in memory since it was verified, they do not
+//! match its bytes, so the next reader finds the corruption.
 //!
-//! A CRC is a polynomial over GF(2), with x^0 in the highest bit. `crc32c::crc32c_combine` builds its tables at each
-//! call, which takes longer than a pass over 200 KB.
+//! A CRC is a polynomial over GF(2), with x^0 in the highest bit. `crc32c::crc32c_combine` builds its tables
+//! at each call, which takes longer than a pass over 200 KB.
 
 use crate::batch::{BatchView, CRC_STARTS};
 use crc32c::crc32c_append;
@@ -49,8 +49,8 @@ const fn powers_of(x: u32) -> Powers {
     table
 }
 
-/// The product modulo the polynomial. Integers with only every fourth bit set multiply without carries between those
-/// bits, so no special instruction is needed.
+/// The product modulo the polynomial. Integers with only every fourth bit set multiply without carries
+/// between those bits, so no special instruction is needed.
 const fn multiply(a: u32, b: u32) -> u32 {
     const BITS: u64 = 0x1111_1111_1111_1111;
     const fn parts(value: u64) -> [u64; 4] {
@@ -97,8 +97,8 @@ pub fn append_batch(crc: u32, batch: &[u8]) -> u32 {
     }
 }
 
-/// Such a batch, as consecutive pieces for different checksums. A piece costs a pass over it or over the rest of the
-/// batch, whichever is shorter.
+/// Such a batch, as consecutive pieces for different checksums. A piece costs a pass over it or over the rest
+/// of the batch, whichever is shorter.
 pub struct BatchPieces<'a> {
     batch: &'a [u8],
     own: Option<u32>,

@@ -22,13 +22,14 @@ pub fn exceeds_limit(due: UnixMillis, now: UnixMillis) -> bool {
     due.0 - now.0 > DUE_DAYS_MAX * 86_400_000
 }
 
-/// Passes the number of a compressed batch's scheduled jobs to the leader, which does not decompress it. The number takes
-/// the place of the leader epoch, which is outside the checksum and which the leader overwrites.
+/// Passes the number of a compressed batch's scheduled jobs to the leader, which does not decompress it. The
+/// number takes the place of the leader epoch, which is outside the checksum and which the leader overwrites.
 pub fn stamp_scheduled(batch: &mut [u8], jobs: u32) {
     batch::assign(batch, Offset(0), jobs);
 }
 
-/// The number of jobs in a valid batch that are due after `now`. Fails with `InvalidBatch` for an invalid due time.
+/// The number of jobs in a valid batch that are due after `now`. Fails with `InvalidBatch` for an invalid due
+/// time.
 pub fn count_scheduled(batch: &BatchView<'_>, now: UnixMillis) -> Result<u32> {
     if batch.compression() != Compression::None {
         return Ok(u32::try_from(batch.leader_epoch()).unwrap_or(0).min(batch.record_count()));

@@ -1,5 +1,5 @@
-//! The table of format features. The superblock, the metadata and the peer handshake store sets of them as bits. The
-//! native protocol negotiates other bits, in `flumen-wire`.
+//! The table of format features. The superblock, the metadata and the peer handshake store sets of them as
+//! bits. The native protocol negotiates other bits, in `flumen-wire`.
 
 /// Who decides that a feature is used.
 #[derive(Clone, Copy)]
@@ -72,15 +72,16 @@ features! {
     /// Overrides of live settings in the metadata.
     /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
     LiveSettings = 16384, Cluster, "live settings";
-    /// Several data directories, and shards that were added later. A directory enables it when it gets either, and
-    /// a cluster finalizes it before its metadata records either.
+    /// Several data directories, and shards that were added later. A directory enables it when it gets
+    /// either, and a cluster finalizes it before its metadata records either.
     ShardLayout = 32768, Cluster, "added shards and data directories";
     /// Topics with `durability=replicated-memory`, and the receipts between their replicas.
     ReplicatedMemory = 65536, Cluster, "durability=replicated-memory";
     /// Quotas in security tables that were never initialized.
     /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
     QuotasWithoutSecurity = 131072, Cluster, "quotas without security";
-    /// Preferred racks, maintenance mode and fetching from followers, which work only if all nodes follow them.
+    /// Preferred racks, maintenance mode and fetching from followers, which work only if all nodes follow
+    /// them.
     LeaderPlacement = 262144, Cluster, "leader racks, maintenance and follower fetching";
     /// Partitions with more than three replicas, and five metadata voters.
     FiveReplicas = 524288, Cluster, "five replicas";
@@ -109,8 +110,9 @@ features! {
     /// The locks of ordered queues in the logs of partitions.
     /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
     QueueLocks = 268435456, Cluster, "replicated locks of ordered queues";
-    /// Queues without the finished jobs between their unfinished ones, and a mirror's copy of which jobs are finished.
-    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
+    /// Queues without the finished jobs between their unfinished ones, and a mirror's copy of which jobs are
+    /// finished. Its first use finalizes it on a standalone node too, for the cluster that may grow from that
+    /// node.
     FinishedJobs = 536870912, Cluster, "the removal and mirroring of finished jobs";
 }
 

@@ -15,8 +15,8 @@ pub struct KeylessRecords {
 }
 
 impl KeylessRecords {
-    /// Finds them in an uncompressed batch, up to its first malformed record. It finds none in a compressed batch, which
-    /// takes a `CompressedValidator`.
+    /// Finds them in an uncompressed batch, up to its first malformed record. It finds none in a compressed
+    /// batch, which takes a `CompressedValidator`.
     pub fn of_uncompressed(batch: &BatchView<'_>) -> KeylessRecords {
         let mut keyless = KeylessRecords::default();
         if batch.compression() == Compression::None {
@@ -46,8 +46,8 @@ impl KeylessRecords {
             count => format!("{count} records of the batch have none, starting with record {first}"),
         };
         let message = format!(
-            "a compacted topic needs a key in every record, but {records}; nothing of the batch was stored; set \
-             a key, or use a topic with cleanup.policy=delete"
+            "a compacted topic needs a key in every record, but {records}; nothing of the batch was stored; \
+             set a key, or use a topic with cleanup.policy=delete"
         );
         Err(Error::new(Code::InvalidBatch, message))
     }

@@ -47,8 +47,8 @@ pub const RECORDS_SPACE_BYTES_MIN: u64 = 16 << 20;
 pub const CACHES_MEMORY_DIVISOR: u64 = 4;
 /// A reader of a segment fills a buffer of about this size at a time, or that of a larger batch.
 pub const READ_BUFFER_BYTES: usize = 1 << 20;
-/// A smaller batch is copied when it arrives. Others stay in their receive buffer until they are written, and the cache
-/// then shares the buffer of that write.
+/// A smaller batch is copied when it arrives. Others stay in their receive buffer until they are written, and
+/// the cache then shares the buffer of that write.
 pub const SHARED_BATCH_BYTES_MIN: usize = 2048;
 /// The file descriptors that a node needs besides those of shards and connections: for listeners, logs,
 /// operator requests, and connections that are being rejected.
@@ -110,7 +110,8 @@ pub struct Limits {
     /// The most idempotent producers whose state a partition keeps. Above it, the least recently used is
     /// evicted.
     pub producers_per_partition_max: usize,
-    /// The producer states of a shard, one for each producer in each partition, above which idle ones are evicted.
+    /// The producer states of a shard, one for each producer in each partition, above which idle ones are
+    /// evicted.
     pub producers_per_shard_max: usize,
     /// How long a partition keeps the state of an idle producer; Kafka's `producer.id.expiration.ms`.
     pub producer_id_retention_ms: u64,
@@ -169,13 +170,14 @@ pub struct Limits {
     pub catch_up_bytes_per_second: u64,
     /// The memory in bytes of a shard's indexes of ordered and scheduled jobs.
     pub job_index_bytes: usize,
-    /// The size in bytes of a compaction pass's key map, at about 30 bytes per key. A pass with more dirty keys
-    /// takes several rounds, each of which reads the cleaned part of the partition again.
+    /// The size in bytes of a compaction pass's key map, at about 30 bytes per key. A pass with more dirty
+    /// keys takes several rounds, each of which reads the cleaned part of the partition again.
     pub compaction_map_bytes: usize,
-    /// The rate limit for a compaction pass's reads and writes while the node takes appends. It rises with the
-    /// rate at which compacted partitions grow. 0 is unlimited.
+    /// The rate limit for a compaction pass's reads and writes while the node takes appends. It rises with
+    /// the rate at which compacted partitions grow. 0 is unlimited.
     pub compaction_bytes_per_second: u64,
-    /// The rate at which a node frees disk space while it takes appends, in addition to twice their rate. 0 is unlimited.
+    /// The rate at which a node frees disk space while it takes appends, in addition to twice their rate. 0
+    /// is unlimited.
     pub deletion_bytes_per_second: u64,
     /// The lowest rate of a shard's disk reads while producers write. 0 gives their acks no priority.
     pub read_bytes_per_second_min: u64,
@@ -195,7 +197,8 @@ pub struct Limits {
     pub tiering_cache_bytes: usize,
     /// The objects in one page of a manifest.
     pub tiering_page_objects: usize,
-    /// The milliseconds between a node's checks of the object store, and between the controller's looks for a copy.
+    /// The milliseconds between a node's checks of the object store, and between the controller's looks for a
+    /// copy.
     pub tiering_check_ms: u64,
     /// The interval in milliseconds at which a shard checks its compacted partitions. Retries and the delay
     /// between replicas are multiples of it.

@@ -1,5 +1,5 @@
-//! Live settings: the node settings that can change without a restart. A value for one node overrides a value for the
-//! cluster, which overrides the node's own configuration.
+//! Live settings: the node settings that can change without a restart. A value for one node overrides a value
+//! for the cluster, which overrides the node's own configuration.
 
 use super::address_limits::AddressLimits;
 use super::features::Feature;
@@ -180,14 +180,16 @@ impl LiveSetting {
     /// # Errors
     /// [`Code::InvalidRequest`], as in Kafka.
     pub fn named(name: &str) -> Result<&'static LiveSetting> {
-        LIVE_SETTINGS.iter().find(|setting| [setting.key, setting.kafka_name].contains(&name)).ok_or_else(|| {
-            let message = format!(
-                "{:?} is not a live setting; `flumen config get` lists those, and others need a change of the node's \
-                 configuration and a restart",
-                shortened(name)
-            );
-            Error::new(Code::InvalidRequest, message)
-        })
+        LIVE_SETTINGS.iter().find(|setting| [setting.key, setting.kafka_name].contains(&name)).ok_or_else(
+            || {
+                let message = format!(
+                    "{:?} is not a live setting; `flumen config get` lists those, and others need a change \
+                     of the node's configuration and a restart",
+                    shortened(name)
+                );
+                Error::new(Code::InvalidRequest, message)
+            },
+        )
     }
 
     /// The setting's value, without a unit.

@@ -66,7 +66,8 @@ pub const QUEUE_SCHEDULE_ENABLE: &str = "queue.schedule.enable";
 /// The name of a queue's dead-letter topic is this prefix followed by the queue's name.
 pub const DEAD_LETTER_PREFIX: &str = "dlq.";
 
-/// This prefix and a dead-letter topic's id name the subscription that has the offsets at which a redrive starts.
+/// This prefix and a dead-letter topic's id name the subscription that has the offsets at which a redrive
+/// starts.
 pub const REDRIVE_GROUP_PREFIX: &str = "flumen-redrive.";
 
 /// The name under which 0.1.0 exported [`DEAD_LETTER_PREFIX`].
@@ -105,8 +106,8 @@ pub fn check_name(noun: &str, name: &str) -> Result<()> {
     ))
 }
 
-/// The `durability` that acknowledges from the memory of all three replicas. [`Durability`] cannot get a variant
-/// for it, because released programs match on that type.
+/// The `durability` that acknowledges from the memory of all three replicas. [`Durability`] cannot get a
+/// variant for it, because released programs match on that type.
 pub const REPLICATED_MEMORY: &str = "replicated-memory";
 
 /// When an append to a topic is acknowledged.
@@ -180,7 +181,8 @@ impl TopicSettings {
         self.value(Key::MaxMessageBytes, Some(limits)) as usize
     }
 
-    /// `durability`: when a sole replica acknowledges an append. It treats [`REPLICATED_MEMORY`] as the default.
+    /// `durability`: when a sole replica acknowledges an append. It treats [`REPLICATED_MEMORY`] as the
+    /// default.
     #[inline]
     pub fn durability(&self) -> Durability {
         match self.value(Key::Durability, None) {
@@ -268,8 +270,8 @@ impl TopicSettings {
         self.set[Key::QueueOrder as usize] == Some(1)
     }
 
-    /// Whether this is a queue with due times and an explicit `queue.order`, even `none`. Its jobs may have waited
-    /// behind a scheduled one with their key.
+    /// Whether this is a queue with due times and an explicit `queue.order`, even `none`. Its jobs may have
+    /// waited behind a scheduled one with their key.
     pub fn may_have_deferred_jobs(&self) -> bool {
         self.set[Key::QueueOrder as usize].is_some() && self.schedules_jobs()
     }
@@ -290,7 +292,8 @@ impl TopicSettings {
         self.set[Key::QueueOrder as usize..=Key::QueueSchedule as usize].iter().any(Option::is_some)
     }
 
-    /// Whether compressed batches are decompressed and checked before the append; `compression.validation.enable`.
+    /// Whether compressed batches are decompressed and checked before the append;
+    /// `compression.validation.enable`.
     pub fn validates_compression(&self) -> bool {
         self.value(Key::CompressionValidation, None) == 1
     }

@@ -1,4 +1,5 @@
-//! Transaction markers, and the other values of transactions that the log, the engine and the protocols share.
+//! Transaction markers, and the other values of transactions that the log, the engine and the protocols
+//! share.
 
 use crate::batch::{self, BatchView, Batches};
 use crate::ids::{Offset, ProducerId, UnixMillis};
@@ -10,8 +11,9 @@ use std::ops::Range;
 /// The keys of Kafka's control records: version 0, and the type.
 const ABORT_KEY: [u8; 4] = [0, 0, 0, 0];
 const COMMIT_KEY: [u8; 4] = [0, 0, 0, 1];
-/// A commit's key with a version that Kafka does not have. A closing librdkafka consumer commits the offset after each
-/// marker that it has prefetched, and so skips its unread records. It ignores a control record of another version.
+/// A commit's key with a version that Kafka does not have. A closing librdkafka consumer commits the offset
+/// after each marker that it has prefetched, and so skips its unread records. It ignores a control record of
+/// another version.
 const GAP_KEY: [u8; 4] = [0, 1, 0, 1];
 /// Kafka's value of a marker: version 0, and a coordinator epoch, which is always 0 here.
 const KAFKA_VALUE_BYTES: usize = 6;
@@ -26,8 +28,8 @@ pub struct ProducerEpoch {
 }
 
 impl ProducerEpoch {
-    /// The producer of the batch at the start of `bytes`, if that holds records of a transaction. It reads only
-    /// these fields, and validates nothing.
+    /// The producer of the batch at the start of `bytes`, if that holds records of a transaction. It reads
+    /// only these fields, and validates nothing.
     #[inline]
     pub fn of_transactional(bytes: &[u8]) -> Option<ProducerEpoch> {
         batch::transactional_producer(bytes)
@@ -114,8 +116,9 @@ impl AbortedTransaction {
     }
 }
 
-/// Encodes a marker at offset 0. An abort marker has the transaction's first offset after Kafka's value, so that
-/// the aborted transactions follow from the batches alone: backfills, repairs and backups copy nothing else.
+/// Encodes a marker at offset 0. An abort marker has the transaction's first offset after Kafka's value, so
+/// that the aborted transactions follow from the batches alone: backfills, repairs and backups copy nothing
+/// else.
 pub fn marker(
     producer: ProducerEpoch,
     decision: Decision,
@@ -140,7 +143,8 @@ pub fn placeholder(aborted: &BatchView<'_>) -> BytesMut {
     bytes
 }
 
-/// Encodes a control batch at offset 0 that only moves a client's position. It has no producer, so it ends no transaction.
+/// Encodes a control batch at offset 0 that only moves a client's position. It has no producer, so it ends no
+/// transaction.
 pub fn gap_marker(time: UnixMillis) -> BytesMut {
     let producer = ProducerEpoch { id: ProducerId(-1), epoch: -1 };
     batch::control_batch(producer, time, 0, &GAP_KEY, &[0; KAFKA_VALUE_BYTES])
@@ -153,8 +157,8 @@ pub fn gap_placeholder(last: Offset, leader_epoch: u32) -> BytesMut {
     bytes
 }
 
-/// Replaces the gap markers of release 0.1.2, which have the key of a commit, in a run of batches for a Kafka client.
-/// It copies only a run that has one.
+/// Replaces the gap markers of release 0.1.2, which have the key of a commit, in a run of batches for a Kafka
+/// client. It copies only a run that has one.
 pub fn upgrade_gap_markers(run: &mut Bytes) {
     let is_outdated = |batch: &BatchView<'_>| {
         batch.is_control()

@@ -1,4 +1,5 @@
-//! The node's topic settings as release 0.1.0 exported them to clients. Frozen: new settings go into `node::topic` only.
+//! The node's topic settings as release 0.1.0 exported them to clients. Frozen: new settings go into
+//! `node::topic` only.
 #![allow(deprecated)]
 
 use super::{Change, Durability, Effective, SettingType, Timestamps};

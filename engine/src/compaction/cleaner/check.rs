@@ -19,8 +19,8 @@ const SLICE: usize = 32;
 /// speed, and is at most this many check intervals per follower.
 const ASSUMED_BYTES_PER_SECOND: u64 = 128 << 20;
 const FOLLOWER_DELAY_CHECKS_MAX: u32 = 15;
-/// If `delete.retention.ms` is less than this many check intervals, every follower is behind the horizon during
-/// an ordinary pass. It must not leave the ISR for that.
+/// If `delete.retention.ms` is less than this many check intervals, every follower is behind the horizon
+/// during an ordinary pass. It must not leave the ISR for that.
 const CANDIDACY_RETENTION_CHECKS_MIN: u64 = 60;
 
 impl<B: IoBackend> Cleaner<B> {
@@ -132,8 +132,8 @@ impl<B: IoBackend> Cleaner<B> {
         self.order_if_due(replica, state, layout, is_pending);
     }
 
-    /// Handles a replica that has values which the leader removed in a finished pass. A consumer could read one
-    /// here, and miss its tombstone later.
+    /// Handles a replica that has values which the leader removed in a finished pass. A consumer could read
+    /// one here, and miss its tombstone later.
     fn update_staleness(
         &self,
         partition: &Partition<B>,

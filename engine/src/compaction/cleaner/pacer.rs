@@ -1,5 +1,6 @@
-//! The pace of a round. While the node takes appends, the round keeps to the rate limit, and sleeps between its
-//! time slices: a core that only yields keeps the CPU from the kernel threads that complete a durable write.
+//! The pace of a round. While the node takes appends, the round keeps to the rate limit, and sleeps between
+//! its time slices: a core that only yields keeps the CPU from the kernel threads that complete a durable
+//! write.
 
 use super::Cleaner;
 use crate::compaction::records::{Job, WorkBudget};
@@ -9,8 +10,8 @@ use flumen_model::Result;
 use flumen_model::node::limits::CHUNK_BYTES;
 use std::time::Duration;
 
-/// At the default dirty ratio, a pass reads and writes four bytes for each appended one. Its pauses add to the time of
-/// its work, and passes do not run back to back, so it needs a multiple of that.
+/// At the default dirty ratio, a pass reads and writes four bytes for each appended one. Its pauses add to
+/// the time of its work, and passes do not run back to back, so it needs a multiple of that.
 const BYTES_PER_APPENDED_BYTE: u64 = 16;
 /// The longest sleep between two time slices.
 const SLICE_PAUSE: Duration = Duration::from_micros(500);
@@ -70,13 +71,14 @@ impl<'a, B: IoBackend> Pacer<'a, B> {
         }
     }
 
-    /// Whether the rate is low enough for one chunk at a time. Otherwise only the device's scheduler limits the size.
+    /// Whether the rate is low enough for one chunk at a time. Otherwise only the device's scheduler limits
+    /// the size.
     pub(super) fn needs_small_io(&self) -> bool {
         self.time_for(CHUNK_BYTES as u64) >= SLICE_PAUSE
     }
 
-    /// The time that the rate limit allots to some bytes. The rate rises with the growth of compacted partitions, or
-    /// producers could outrun the cleaner until the disk is full.
+    /// The time that the rate limit allots to some bytes. The rate rises with the growth of compacted
+    /// partitions, or producers could outrun the cleaner until the disk is full.
     fn time_for(&self, bytes: u64) -> Duration {
         if !self.cleaner.is_throttled() {
             return Duration::ZERO;

@@ -1,5 +1,6 @@
-//! The removal of the finished jobs that a scheduled or blocked one keeps in its queue. Each replica decides by its own
-//! ledger, since a committed acknowledgement is final. The leader's order only says that the replicas' bytes may differ.
+//! The removal of the finished jobs that a scheduled or blocked one keeps in its queue. Each replica decides
+//! by its own ledger, since a committed acknowledgement is final. The leader's order only says that the
+//! replicas' bytes may differ.
 
 use super::pacer::Pacer;
 use super::{Cleaner, CompactedReplica, ReplicaState};
@@ -20,7 +21,8 @@ use flumen_model::{Code, Offset, Result};
 use std::ops::Range;
 
 const READ_BYTES: usize = 256 << 10;
-/// Rewrites that free little pause for this many checks, and for this many times the duration of the last one.
+/// Rewrites that free little pause for this many checks, and for this many times the duration of the last
+/// one.
 const THOROUGH_PAUSE: u32 = 10;
 /// No key is compacted, so the cleaned offsets stay.
 const NO_CLEANING: Cleaning = Cleaning { mapped_from: Offset(0), up_to: Offset(0), purged: Offset(0) };

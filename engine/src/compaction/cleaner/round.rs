@@ -1,6 +1,6 @@
 //! One round of a compaction pass. It maps the keys of as many dirty records as fit, and then visits the
-//! segments front to back: those that lose records are replaced, and the others only get a new cleaned offset.
-//! Every step leaves a valid log, so a round can end anywhere.
+//! segments front to back: those that lose records are replaced, and the others only get a new cleaned
+//! offset. Every step leaves a valid log, so a round can end anywhere.
 
 use super::Cleaner;
 use super::pacer::Pacer;

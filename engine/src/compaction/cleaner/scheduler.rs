@@ -156,7 +156,8 @@ impl<B: IoBackend> Cleaner<B> {
                 self.shard.events,
                 Warn,
                 name,
-                "failed to compact a batch; it stays whole, and so do later tombstones; see `flumen topic describe`",
+                "failed to compact a batch; it stays whole, and so do later tombstones; see `flumen topic \
+                 describe`",
                 error = error
             );
         }

@@ -1,4 +1,5 @@
-//! The cleaner's time slices. Work is counted in estimated nanoseconds and not by a clock, so a simulation is deterministic.
+//! The cleaner's time slices. Work is counted in estimated nanoseconds and not by a clock, so a simulation is
+//! deterministic.
 
 use flumen_model::error::Result;
 
@@ -40,7 +41,8 @@ pub(crate) struct WorkBudget {
 }
 
 impl WorkBudget {
-    /// Continues a job. Returns `None` at the end of a time slice: the caller must yield, and then call again.
+    /// Continues a job. Returns `None` at the end of a time slice: the caller must yield, and then call
+    /// again.
     pub(crate) fn run<J: Job>(&mut self, job: &mut J) -> Result<Option<J::Output>> {
         while self.spent_nanos < SLICE_NANOS {
             match job.step()? {

@@ -1,5 +1,6 @@
-//! The filter of one batch. A batch keeps its offset range, base timestamp, producer, codec and the bytes of its remaining
-//! records, or is removed as a whole. So batch borders are the same on all replicas, and no batch is ever empty.
+//! The filter of one batch. A batch keeps its offset range, base timestamp, producer, codec and the bytes of
+//! its remaining records, or is removed as a whole. So batch borders are the same on all replicas, and no
+//! batch is ever empty.
 
 use super::filter_rule::{KeyRule, Rule, Search};
 use super::{Job, JobStep, KeyMap};
@@ -35,7 +36,8 @@ impl BatchFilter {
         BatchFilter::default()
     }
 
-    /// Removes the records that `map` supersedes, and the tombstones, markers and records without a key below `horizon`.
+    /// Removes the records that `map` supersedes, and the tombstones, markers and records without a key below
+    /// `horizon`.
     ///
     /// # Errors
     /// The batch is corrupt or unreadable, or would outgrow both its old size and the largest ordinary batch

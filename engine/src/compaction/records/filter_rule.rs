@@ -46,7 +46,8 @@ pub(super) struct KeyRule<'a> {
 
 impl<'a> KeyRule<'a> {
     pub(super) fn new(map: &'a KeyMap, horizon: Offset) -> KeyRule<'a> {
-        // A tombstone in the dirty range must outlast this round: a crash could leave the older values of its key in place.
+        // A tombstone in the dirty range must outlast this round: a crash could leave the older values of its
+        // key in place.
         KeyRule { map, horizon: horizon.min(map.start()) }
     }
 }
@@ -70,7 +71,8 @@ impl Rule for KeyRule<'_> {
         }
         match self.map.superseded(batch.base_offset()..batch.next_offset())? {
             0 => Some(Filtered::Unchanged),
-            // Compared with the offsets and not the record count, in case the map saw another replica's copy of the batch.
+            // Compared with the offsets and not the record count, in case the map saw another replica's copy
+            // of the batch.
             superseded if superseded > u64::from(batch.last_offset_delta()) => Some(Filtered::Removed),
             _ => None,
         }
@@ -83,8 +85,8 @@ impl Rule for KeyRule<'_> {
     }
 }
 
-/// Whether [`super::BatchFilter::filter`] would remove a record. The job stops at the first such record, and fails if the batch
-/// is corrupt or unreadable.
+/// Whether [`super::BatchFilter::filter`] would remove a record. The job stops at the first such record, and
+/// fails if the batch is corrupt or unreadable.
 pub(crate) fn loses_records<'a>(
     batch: BatchView<'a>,
     map: &'a KeyMap,

@@ -13,7 +13,8 @@ pub fn fuzz_records(data: &[u8]) {
     BatchView::parse(data).iter().for_each(cleaner_keeps_the_newest_records);
 }
 
-/// Checks that the cleaner accepts only batches that a consumer can read, and leaves each key's newest record.
+/// Checks that the cleaner accepts only batches that a consumer can read, and leaves each key's newest
+/// record.
 fn cleaner_keeps_the_newest_records(batch: &BatchView<'_>) {
     let payload = records::decompress(batch, BYTES_MAX);
     if batch.is_control() || payload.as_ref().is_err_and(|error| error.code == Code::BatchTooLarge) {

@@ -1,6 +1,6 @@
-//! The key map of one round: the newest offset of each key in the dirty range, and a bitmap of the offsets that later
-//! records supersede. With the bitmap, the filter hashes no dirty key a second time, and skips batches and segments that
-//! lose all or none of their records.
+//! The key map of one round: the newest offset of each key in the dirty range, and a bitmap of the offsets
+//! that later records supersede. With the bitmap, the filter hashes no dirty key a second time, and skips
+//! batches and segments that lose all or none of their records.
 
 use super::key_table::{Insertion, KeyHash, KeyTable, LOOKUP_NANOS};
 use super::offset_set::OffsetSet;
@@ -49,8 +49,9 @@ pub(crate) struct KeyMap {
 }
 
 impl KeyMap {
-    /// Creates an empty map for the records in `dirty`, which starts at the lowest cleaned offset. It grows to about
-    /// `bytes_max`, and always has space for one key. `secret` must be random and unknown to producers.
+    /// Creates an empty map for the records in `dirty`, which starts at the lowest cleaned offset. It grows
+    /// to about `bytes_max`, and always has space for one key. `secret` must be random and unknown to
+    /// producers.
     pub(crate) fn new(secret: [u8; 16], dirty: Range<Offset>, bytes_max: usize) -> KeyMap {
         let bitmap_bytes = bytes_max / 8;
         KeyMap {
@@ -88,8 +89,8 @@ impl KeyMap {
         if self.is_full { Mapped::Full } else { Mapped::Added }
     }
 
-    /// The offset up to which the dirty range is mapped. In a full map it is above the start of the range, and is the end
-    /// of a batch unless the first batch alone did not fit.
+    /// The offset up to which the dirty range is mapped. In a full map it is above the start of the range,
+    /// and is the end of a batch unless the first batch alone did not fit.
     pub(crate) fn end(&self) -> Offset {
         self.end
     }
@@ -110,8 +111,8 @@ impl KeyMap {
         self.last_tombstone
     }
 
-    /// The number of records in `range` that this round removes. `None` if the range starts below the dirty range, where
-    /// only the records themselves can tell.
+    /// The number of records in `range` that this round removes. `None` if the range starts below the dirty
+    /// range, where only the records themselves can tell.
     pub(crate) fn superseded(&self, range: Range<Offset>) -> Option<u64> {
         let count = |base: Offset| {
             let relative = |offset: Offset| offset.0.saturating_sub(base.0).min(self.span_max) as usize;
@@ -141,8 +142,8 @@ impl KeyMap {
         relative.is_some_and(|relative| self.superseded.contains(relative as usize))
     }
 
-    /// Whether the batch with these offsets may be mapped. The first one is mapped as far as it fits, so that every round makes
-    /// progress.
+    /// Whether the batch with these offsets may be mapped. The first one is mapped as far as it fits, so that
+    /// every round makes progress.
     fn admit(&mut self, batch: &BatchView<'_>, range: &Range<Offset>) -> bool {
         self.is_full = self.base.is_some_and(|base| {
             batch.record_count() as usize > self.table.keys_left() || range.end.0 - base.0 > self.span_max
@@ -184,8 +185,8 @@ enum Phase {
     },
 }
 
-/// The job of [`KeyMap::add`]. It maps no key before the whole batch has proved readable: a value must not be removed in favor
-/// of one that consumers cannot read.
+/// The job of [`KeyMap::add`]. It maps no key before the whole batch has proved readable: a value must not be
+/// removed in favor of one that consumers cannot read.
 struct Addition<'a> {
     map: &'a mut KeyMap,
     batch: BatchView<'a>,

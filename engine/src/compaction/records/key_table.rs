@@ -1,18 +1,21 @@
-//! The hash table of the key map. It is split into parts that grow separately, so that memory follows the number of keys,
-//! and no allocation, rehash or release takes long. Cache misses decide its speed, and the standard map cannot prefetch.
+//! The hash table of the key map. It is split into parts that grow separately, so that memory follows the
+//! number of keys, and no allocation, rehash or release takes long. Cache misses decide its speed, and the
+//! standard map cannot prefetch.
 
 use siphasher::sip128::SipHasher13;
 
 /// The memory of a fully grown part.
 const PART_BYTES: usize = 4096 * size_of::<Slot>();
-/// The mean number of keys in a part of a full table: five standard deviations below the 3,584 at which a part doubles.
+/// The mean number of keys in a part of a full table: five standard deviations below the 3,584 at which a
+/// part doubles.
 const PART_KEYS: usize = 3300;
 /// The estimated cost of a lookup that misses the CPU cache.
 pub(super) const LOOKUP_NANOS: usize = 50;
 /// The estimated cost of moving one key when its part grows, including page faults.
 const REHASH_NANOS: usize = 20;
 
-/// The 128-bit SipHash of a key. Its secret keeps producers from constructing a collision, which would delete a record.
+/// The 128-bit SipHash of a key. Its secret keeps producers from constructing a collision, which would delete
+/// a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct KeyHash([u32; 4]);
 
@@ -124,7 +127,8 @@ impl KeyTable {
         !part.slots[part.find(hash)].is_empty()
     }
 
-    /// Loads the slots of some keys into the CPU cache. No branch depends on them, so the cache misses overlap.
+    /// Loads the slots of some keys into the CPU cache. No branch depends on them, so the cache misses
+    /// overlap.
     #[inline]
     pub(super) fn prefetch(&self, hashes: impl Iterator<Item = KeyHash>) {
         let load = |hash| {

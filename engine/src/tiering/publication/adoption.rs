@@ -1,5 +1,6 @@
-//! A new leader's search for uploads that its state does not know: those of an earlier leader, of the time before a data
-//! loss, or of a restore. On an old snapshot of a node they can also be other records at the same offsets.
+//! A new leader's search for uploads that its state does not know: those of an earlier leader, of the time
+//! before a data loss, or of a restore. On an old snapshot of a node they can also be other records at the
+//! same offsets.
 
 use super::Publication;
 use crate::tiered::{Extent, Manifest, ObjectIndex, ObjectName, TierCommand};
@@ -24,7 +25,8 @@ fn fingerprints(run: &[u8], offsets: Range<Offset>) -> impl Iterator<Item = (Off
 }
 
 impl<B: IoBackend> Publication<'_, B> {
-    /// Adopts newer uploads of this history than the committed ones. It fails if they have other records than the log.
+    /// Adopts newer uploads of this history than the committed ones. It fails if they have other records than
+    /// the log.
     pub(in crate::tiering) async fn adopt(mut self) -> Result<()> {
         let partition = self.partition;
         let remote = self.partition.remote();
@@ -67,8 +69,8 @@ impl<B: IoBackend> Publication<'_, B> {
 
     fn conflict(&self, evidence: &str) -> Error {
         let message = format!(
-            "the object store has {evidence}, so this node may run on an old copy of its data. It keeps its records, and \
-             neither uploads nor deletes; {CONFLICT_REMEDY}"
+            "the object store has {evidence}, so this node may run on an old copy of its data. It keeps its \
+             records, and neither uploads nor deletes; {CONFLICT_REMEDY}"
         );
         self.partition.error(Code::ReadFailed, &message)
     }
@@ -109,7 +111,8 @@ impl<B: IoBackend> Publication<'_, B> {
         self.client.intact(&self.keys.extent(object), object.name, Some(object.index_range())).await
     }
 
-    /// Checks that a manifest has the log's batches at the offsets that it adds. Returns whether it has more there.
+    /// Checks that a manifest has the log's batches at the offsets that it adds. Returns whether it has more
+    /// there.
     async fn compare(&self, manifest: &Manifest) -> Result<bool> {
         let remote = self.partition.remote();
         let end = self.partition.high_watermark();
@@ -146,7 +149,8 @@ impl<B: IoBackend> Publication<'_, B> {
         Ok(has_more)
     }
 
-    /// The manifest with a complete copy of all local records within it, because the log is about to drop them.
+    /// The manifest with a complete copy of all local records within it, because the log is about to drop
+    /// them.
     async fn with_local_records(&self, manifest: &Manifest) -> Result<Manifest> {
         let mut objects = Vec::new();
         for object in &manifest.extents {

@@ -1,5 +1,5 @@
-//! The copying of a restored topic's data objects, several at a time. The copies lose their writer's tag, which this
-//! cluster could take for that of a rival.
+//! The copying of a restored topic's data objects, several at a time. The copies lose their writer's tag,
+//! which this cluster could take for that of a rival.
 
 use super::{Restore, refusal};
 use crate::tiered::{Document, Extent, ObjectIndex, ObjectName, RESTORED_TAG};
@@ -109,8 +109,8 @@ impl<B: IoBackend> Copier<B> {
         };
         if !restore.request.accept_loss {
             return Err(refusal(format!(
-                "failed to restore offsets {} to {} of partition {partition}: {cause}; repair the store and run the command \
-                 again, or pass --accept-loss to skip them",
+                "failed to restore offsets {} to {} of partition {partition}: {cause}; repair the store and \
+                 run the command again, or pass --accept-loss to skip them",
                 object.base,
                 object.end.0 - 1
             )));

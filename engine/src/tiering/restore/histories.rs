@@ -1,5 +1,5 @@
-//! The choice of the history to restore. A copy that was detached after a restart leaves the claims of its earlier starts,
-//! and only an operator can tell those from the original's.
+//! The choice of the history to restore. A copy that was detached after a restart leaves the claims of its
+//! earlier starts, and only an operator can tell those from the original's.
 
 use crate::tiered::{Lineage, Manifest, ObjectName, Rank};
 use crate::tiering::StoreClient;
@@ -42,8 +42,9 @@ pub(super) async fn choose<B: IoBackend>(
                     .await?;
             if choices.len() > 1 {
                 return Ok(Err(format!(
-                    "a copy of the old cluster has used the store, and the last uploads may be its own; choose the \
-                     original's last start with --history. From the oldest start on, partition {partition} has: {}",
+                    "a copy of the old cluster has used the store, and the last uploads may be its own; \
+                     choose the original's last start with --history. From the oldest start on, partition \
+                     {partition} has: {}",
                     choices.join(", ")
                 )));
             }
@@ -53,7 +54,8 @@ pub(super) async fn choose<B: IoBackend>(
     Ok(Ok(None))
 }
 
-/// What each start has left of a partition. A start deletes the manifests of earlier ones only after its probation.
+/// What each start has left of a partition. A start deletes the manifests of earlier ones only after its
+/// probation.
 async fn describe<B: IoBackend>(
     client: &StoreClient<B>,
     keys: &PartitionKeys,

@@ -176,7 +176,8 @@ impl ConsumerGroup {
         self.members.values().filter(|member| member.classic.is_none()).count()
     }
 
-    /// Restarts the sessions of restored members with the group's timeout, which may have changed since they were stored.
+    /// Restarts the sessions of restored members with the group's timeout, which may have changed since they
+    /// were stored.
     pub(super) fn restart_sessions(&mut self, now: Mono, session_ms: i32) {
         for member in self.members.values_mut().filter(|member| member.classic.is_none()) {
             member.session_ms = session_ms;
@@ -276,8 +277,8 @@ impl ConsumerGroup {
                 && old.is_unconfirmed
                 && context.now < old.first_heartbeat_deadline(context.heartbeat_ms)
             {
-                let message = "the member with this instance id may still be alive after a coordinator failover; \
-                     retry shortly";
+                let message = "the member with this instance id may still be alive after a coordinator \
+                    failover; retry shortly";
                 return Err(Error::new(Code::NotReady, message));
             }
             if old.classic.is_none() && !(old.has_left_temporarily || old.is_unconfirmed) {

@@ -1,5 +1,5 @@
-//! Settings of a consumer group, under Kafka's names. They apply to members with `group.protocol=consumer`; members of the classic
-//! protocol bring their own timeouts.
+//! Settings of a consumer group, under Kafka's names. They apply to members with `group.protocol=consumer`;
+//! members of the classic protocol bring their own timeouts.
 
 use flumen_model::node::limits::{CONSUMER_HEARTBEAT_MS, CONSUMER_SESSION_MS};
 use flumen_model::node::topic::Change;
@@ -38,7 +38,8 @@ pub static CONSUMER_SETTINGS: [ConsumerSetting; 3] = [
     },
     ConsumerSetting {
         key: HEARTBEAT,
-        about: "The time between heartbeats of a member. If it is not set, the coordinator chooses up to the default.",
+        about: "The time between heartbeats of a member. If it is not set, the coordinator chooses up to the \
+            default.",
         default: CONSUMER_HEARTBEAT_MS.1,
         range: HEARTBEAT_MS,
     },

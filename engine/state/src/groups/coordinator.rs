@@ -531,8 +531,8 @@ fn upgraded(
         ConsumerGroup::from_generation(generation, context.now, context.topics, context.matching)
     });
     let group = group.ok_or_else(|| {
-        let message = "cannot upgrade the group to the consumer protocol: its members use a custom protocol or \
-             assignor; stop them first";
+        let message = "cannot upgrade the group to the consumer protocol: its members use a custom protocol \
+            or assignor; stop them first";
         Error::new(Code::UnknownGroup, message)
     })?;
     // A rejected member must not trigger a rebalance.

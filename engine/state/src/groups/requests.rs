@@ -165,8 +165,8 @@ pub struct CommitOffsets {
     pub offsets: Vec<Entry>,
 }
 
-/// A commit that also deletes committed offsets, which Kafka's clients request with a negative offset. Members are fenced as in
-/// any commit.
+/// A commit that also deletes committed offsets, which Kafka's clients request with a negative offset.
+/// Members are fenced as in any commit.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ClearOffsets {
     /// The member, and the offsets that it commits in other partitions.

@@ -76,8 +76,8 @@ impl MetadataView {
         self.tables.drives.iter().filter(|(_, drive)| drive.has_failed).map(|(shard, _)| *shard)
     }
 
-    /// Checks that every partition on the lost shards has a majority of its voters on other drives that work. The
-    /// controller also checks that those are complete.
+    /// Checks that every partition on the lost shards has a majority of its voters on other drives that work.
+    /// The controller also checks that those are complete.
     ///
     /// # Errors
     /// [`Code::InvalidRequest`], with the partitions.
@@ -96,9 +96,9 @@ impl MetadataView {
             return Ok(());
         }
         let message = format!(
-            "the old drive may have the only copy of acknowledged records in these partitions ({} in all): {}; to \
-             discard those records, run `flumen drive replace` with --accept-loss. That also skips the check of all other \
-             partitions, so first start the other nodes, and let them catch up",
+            "the old drive may have the only copy of acknowledged records in these partitions ({} in all): \
+             {}; to discard those records, run `flumen drive replace` with --accept-loss. That also skips \
+             the check of all other partitions, so first start the other nodes, and let them catch up",
             names.len(),
             names[..names.len().min(PARTITIONS_NAMED_MAX)].join(", ")
         );

@@ -1,5 +1,5 @@
-//! The operator's rules for where leaders should be: preferred racks, and nodes in maintenance. They are preferences, and
-//! never prevent an election.
+//! The operator's rules for where leaders should be: preferred racks, and nodes in maintenance. They are
+//! preferences, and never prevent an election.
 
 use super::{MetadataView, Partition, Replica};
 use flumen_model::node::live::{DEFAULT_LEADER_RACKS, MAINTENANCE};
@@ -57,7 +57,8 @@ impl<'a> LeaderPolicy<'a> {
         racks::rank(racks, self.view.node(node).map_or("", |node| &node.rack))
     }
 
-    /// The replica that should lead a partition: the first, unless others suit the rules better. Those take turns.
+    /// The replica that should lead a partition: the first, unless others suit the rules better. Those take
+    /// turns.
     pub fn preferred(&self, partition: &Partition) -> Replica {
         let voters = partition.voters();
         let racks = self.racks(partition.raft_group);

@@ -91,7 +91,8 @@ pub enum LinkPhase {
     Promoted,
 }
 
-/// The relation of a topic to its source. It outlasts the promotion and the mirror, because a failback needs it.
+/// The relation of a topic to its source. It outlasts the promotion and the mirror, because a failback needs
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorLink {
     /// The mirror.
@@ -100,7 +101,8 @@ pub struct MirrorLink {
     pub generation: u64,
     /// The topic's id at the source; nil if the source has no topic ids.
     pub source_topic: Uuid,
-    /// The settings that were last read from the source. Only their changes are applied, so local changes stay.
+    /// The settings that were last read from the source. Only their changes are applied, so local changes
+    /// stay.
     pub source_settings: TopicSettings,
     /// Its state.
     pub phase: LinkPhase,

@@ -103,8 +103,8 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         self.pages.iter().flat_map(|page| page.iter()).map(|(key, value)| (key, value))
     }
 
-    /// The entries from the first key for which `is_before` is false. It must be true for all smaller keys, and
-    /// false for all larger ones.
+    /// The entries from the first key for which `is_before` is false. It must be true for all smaller keys,
+    /// and false for all larger ones.
     pub(crate) fn iter_from(&self, is_before: impl Fn(&K) -> bool) -> Entries<'_, K, V> {
         let (at, place) = self.seek(is_before);
         let mut pages = self.pages[at..].iter();

@@ -1,7 +1,7 @@
 //! Replica placement for new partitions: replicas go to different nodes, preferred leaders are spread over
-//! all nodes, and a partition uses the same shard number on each where the load allows. Placement depends only on the metadata, so it is the same
-//! on every replica of the metadata. Any change to it needs a new version of the commands that place
-//! replicas, or different builds would diverge.
+//! all nodes, and a partition uses the same shard number on each where the load allows. Placement depends
+//! only on the metadata, so it is the same on every replica of the metadata. Any change to it needs a new
+//! version of the commands that place replicas, or different builds would diverge.
 
 use super::node::{Node, NodeState};
 use super::topic::{Partition, Places, Replica};

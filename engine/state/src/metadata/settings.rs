@@ -1,5 +1,5 @@
-//! The overrides of live settings. They are stored as text and validated before they are proposed, so a release can
-//! apply the keys of a later one, which it then ignores.
+//! The overrides of live settings. They are stored as text and validated before they are proposed, so a
+//! release can apply the keys of a later one, which it then ignores.
 
 use super::flat::{Reader, put_count, put_list, put_option, put_string};
 use bytes::{BufMut, BytesMut};

@@ -18,11 +18,12 @@ use rows::{TOMBSTONE_BYTES_MIN, TOPIC_BYTES_MIN, put_tombstone, put_topic, read_
 use zerocopy::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The version that is written once the security tables are used: one of the earlier versions, which the features
-/// select, followed by the security tables.
+/// The version that is written once the security tables are used: one of the earlier versions, which the
+/// features select, followed by the security tables.
 const WITH_SECURITY: u16 = 4;
-/// The version that is written while a live setting is overridden, a shard is low on space, a drive has failed or
-/// was replaced, or a mirror or an object store was used. These lists precede the optional security tables.
+/// The version that is written while a live setting is overridden, a shard is low on space, a drive has
+/// failed or was replaced, or a mirror or an object store was used. These lists precede the optional security
+/// tables.
 const VERSION: u16 = 5;
 
 const READING: ReadContext = ReadContext { what: "metadata snapshot", malformed: Code::Corrupt };
@@ -47,8 +48,8 @@ struct Head {
     created: I64,
 }
 
-/// The version whose layout everything but the settings and the security tables has: 1 on a standalone node, 2 in a cluster, and
-/// 3 in a cluster with reassignments.
+/// The version whose layout everything but the settings and the security tables has: 1 on a standalone node,
+/// 2 in a cluster, and 3 in a cluster with reassignments.
 fn layout(features: u64) -> u16 {
     match (features & Feature::Cluster.bit(), features & Feature::Reassignments.bit()) {
         (0, _) => 1,

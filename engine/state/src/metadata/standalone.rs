@@ -1,4 +1,5 @@
-//! The metadata of a backup: the same topics, Raft groups and security tables, all placed on one standalone node.
+//! The metadata of a backup: the same topics, Raft groups and security tables, all placed on one standalone
+//! node.
 
 use super::MirrorPhase;
 use super::node::{Member, Node};

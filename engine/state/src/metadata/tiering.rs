@@ -72,7 +72,8 @@ pub enum TieringChange {
     SetStore(String, u64),
     /// Records that a deleted topic has no objects left. Idempotent.
     Purged(TopicId),
-    /// Creates a topic whose objects are in the store with the marker. Its leader epochs start above the last field.
+    /// Creates a topic whose objects are in the store with the marker. Its leader epochs start above the last
+    /// field.
     Restore(Box<CreateTopic>, u64, u32),
     /// Replaces the claim on the store, unless that has changed meanwhile.
     Claim(StoreClaim),

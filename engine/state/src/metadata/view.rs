@@ -134,7 +134,8 @@ impl MetadataView {
         &self.tables.security
     }
 
-    /// Whether a shard's drive is nearly full while another drive of its node is not. A failed drive has no space.
+    /// Whether a shard's drive is nearly full while another drive of its node is not. A failed drive has no
+    /// space.
     pub fn is_low_on_space(&self, shard: ShardAddress) -> bool {
         self.tables.low_on_space.contains(&shard) || self.drive(shard).has_failed
     }

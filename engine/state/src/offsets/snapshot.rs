@@ -103,7 +103,8 @@ impl Offsets {
         let version = reader.u16()?;
         if !(PLAIN..=WITH_TRANSACTIONS).contains(&version) {
             let message = format!(
-                "the offsets snapshot has version {version}, this release reads {PLAIN} to {WITH_TRANSACTIONS}"
+                "the offsets snapshot has version {version}, this release reads {PLAIN} to \
+                 {WITH_TRANSACTIONS}"
             );
             return Err(Error::new(Code::Unsupported, message));
         }

@@ -1,6 +1,6 @@
 //! The offsets of ongoing transactions. They count towards the size limit from the start, because a commit of
-//! the transaction cannot be rejected. As in Kafka, of two commits to a partition the later one in the log wins,
-//! whenever their transactions end.
+//! the transaction cannot be rejected. As in Kafka, of two commits to a partition the later one in the log
+//! wins, whenever their transactions end.
 
 use super::snapshot::{put_offset, read_offset};
 use super::subscription::Key;

@@ -11,8 +11,8 @@ impl Producers {
         self.clock = self.clock.saturating_add(seconds);
     }
 
-    /// Forgets selected producers that have been idle for at least `idle`, least recently used first, until `keep`
-    /// producers are left. One with an open transaction or a batch in flight always stays.
+    /// Forgets selected producers that have been idle for at least `idle`, least recently used first, until
+    /// `keep` producers are left. One with an open transaction or a batch in flight always stays.
     pub fn forget_idle(&mut self, idle: Duration, keep: usize, is_selected: impl Fn(ProducerId) -> bool) {
         let mut next = self.oldest;
         let before = self.known;

@@ -234,7 +234,8 @@ impl AclIndex {
                 if (nearest.scope, nearest.pattern_type) != (scope, pattern_type) {
                     return None;
                 }
-                // No pattern sorts between `nearest` and the name, so no match is longer than what they share.
+                // No pattern sorts between `nearest` and the name, so no match is longer than what they
+                // share.
                 let shared = nearest.name.iter().zip(name).take_while(|(one, other)| one == other).count();
                 if shared == nearest.name.len() {
                     name = &name[..shared.saturating_sub(1)];

@@ -65,7 +65,8 @@ impl SecurityTables {
             SecurityChange::DeleteAcls(filter) => {
                 if self.acls(filter).nth(ACLS_PER_CHANGE_MAX).is_some() {
                     return Err(invalid(format!(
-                        "the filter selects more than {ACLS_PER_CHANGE_MAX} ACLs; delete them with narrower filters"
+                        "the filter selects more than {ACLS_PER_CHANGE_MAX} ACLs; delete them with narrower \
+                         filters"
                     )));
                 }
                 *deleted = self.delete_acls(filter);

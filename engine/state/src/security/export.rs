@@ -43,7 +43,8 @@ impl SecurityChange {
         })
     }
 
-    /// Reads an item of [`SecurityTables::users_and_quotas`]. The text is untrusted, so any other change is `None`.
+    /// Reads an item of [`SecurityTables::users_and_quotas`]. The text is untrusted, so any other change is
+    /// `None`.
     pub fn user_or_quota_from_text(text: &str) -> Option<SecurityChange> {
         let bytes = (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok());
         let Command::Security(change) = Command::decode(&bytes.collect::<Option<Vec<_>>>()?).ok()? else {

@@ -1,5 +1,5 @@
-//! The principals of one client: its user's, then those of its groups. They form one string, so that they fit where
-//! requests and group snapshots hold a principal. A single principal is such a string too.
+//! The principals of one client: its user's, then those of its groups. They form one string, so that they fit
+//! where requests and group snapshots hold a principal. A single principal is such a string too.
 
 /// No login yields a name with this character.
 const SEPARATOR: char = '\0';

@@ -1,6 +1,6 @@
 //! The records of a share group that workers currently hold, in the partition leader's memory. A new leader
-//! starts from the ledger, which has only the locks of ordered queues, so other acquired records may be delivered
-//! again. Nothing here is final: new states are computed, committed as a command, and then applied.
+//! starts from the ledger, which has only the locks of ordered queues, so other acquired records may be
+//! delivered again. Nothing here is final: new states are computed, committed as a command, and then applied.
 
 mod indexed;
 mod job_states;
@@ -105,7 +105,8 @@ pub struct Counts {
     pub ready: u64,
     /// Held by workers.
     pub acquired: u64,
-    /// Waiting for their next delivery time, or for an earlier job with their key. Scheduled jobs are in no count.
+    /// Waiting for their next delivery time, or for an earlier job with their key. Scheduled jobs are in no
+    /// count.
     pub waiting: u64,
     /// Waiting for their dead-letter records to be written.
     pub dead: u64,
@@ -153,7 +154,8 @@ pub struct Acquisitions {
     gaps: WindowGaps,
     /// Only for a queue with a [`JobOrder`].
     index: Option<Box<JobIndex>>,
-    /// The unfinished offsets below `next` that the index has yet to read, and that have no slot. None has a delivery count.
+    /// The unfinished offsets below `next` that the index has yet to read, and that have no slot. None has a
+    /// delivery count.
     unread: OffsetRanges,
     inherited: InheritedLocks,
     /// False while workers may hold jobs from before the queue replicated its locks.
@@ -231,8 +233,8 @@ impl Acquisitions {
         end.min(start.plus(rules.window + self.gaps.extension(start)).max(capacity_end))
     }
 
-    /// The end of the new records that fit into the window if finished ones do not count. Each unfinished record
-    /// or dead range adds at most two runs to the ledger, which bounds the checkpoint.
+    /// The end of the new records that fit into the window if finished ones do not count. Each unfinished
+    /// record or dead range adds at most two runs to the ledger, which bounds the checkpoint.
     fn capacity_end(&self, bounds: &PartitionBounds, rules: &Rules) -> Offset {
         if !rules.skips_finished {
             return Offset(0);

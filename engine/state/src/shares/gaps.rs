@@ -85,7 +85,8 @@ impl From<Range<Offset>> for StoredOffsets {
 }
 
 /// The gaps in a share group's window. Each counts as one record, whatever its length: otherwise a sparse log
-/// would allow only one record in flight. Counting it at all keeps the ledger's runs within the window's size.
+/// would allow only one record in flight. Counting it at all keeps the ledger's runs within the window's
+/// size.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WindowGaps {
     /// The start of each gap, and `total` before it.

@@ -1,6 +1,6 @@
-//! The leader's index of the unfinished jobs in a queue with `queue.order=key` or with due times. It decides which jobs are
-//! ready. It is not replicated: every leader fills it from the log in offset order, so it knows a job's predecessors
-//! before it knows the job.
+//! The leader's index of the unfinished jobs in a queue with `queue.order=key` or with due times. It decides
+//! which jobs are ready. It is not replicated: every leader fills it from the log in offset order, so it
+//! knows a job's predecessors before it knows the job.
 
 mod active;
 mod deferrals;

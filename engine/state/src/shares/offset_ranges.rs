@@ -1,5 +1,5 @@
-//! A set of offsets that takes about four bytes for each of its ranges. Every unfinished job can split the finished ones
-//! into another range, and a node can have millions of them.
+//! A set of offsets that takes about four bytes for each of its ranges. Every unfinished job can split the
+//! finished ones into another range, and a node can have millions of them.
 
 use flumen_model::Offset;
 use flumen_model::node::codec::{Reader, put_varint};

@@ -65,8 +65,8 @@ pub struct Rules {
     pub retry_ms: u64,
     /// How long a worker holds a record before it is released.
     pub lock: Duration,
-    /// The distance in offsets from the first unacknowledged record within which records can be acquired. A gap
-    /// counts as one offset.
+    /// The distance in offsets from the first unacknowledged record within which records can be acquired. A
+    /// gap counts as one offset.
     pub window: u64,
     /// Whether later records can be acquired too, while fewer than `window` are unfinished.
     pub skips_finished: bool,

@@ -1,5 +1,6 @@
-//! A cluster's claim on its folder in the object store. A copy of a cluster has the same ids, so each start of a whole
-//! cluster draws a tag for the names of its objects, and announces it with a rank. The highest rank may delete older objects.
+//! A cluster's claim on its folder in the object store. A copy of a cluster has the same ids, so each start
+//! of a whole cluster draws a tag for the names of its objects, and announces it with a rank. The highest
+//! rank may delete older objects.
 
 use super::{ObjectName, Stamp};
 use crate::metadata::flat::{Reader, put_list};
@@ -80,11 +81,13 @@ pub enum ClaimState {
     TakingOver,
     /// It has its rank, and has yet to write its claim.
     Announcing,
-    /// It uploads. It deletes only what it has written since its start, so that a running original can object.
+    /// It uploads. It deletes only what it has written since its start, so that a running original can
+    /// object.
     Probation,
     /// It uploads and deletes.
     Owner,
-    /// Another history has a higher rank. This one only reads, and adopts objects after a data loss or a restore.
+    /// Another history has a higher rank. This one only reads, and adopts objects after a data loss or a
+    /// restore.
     Outranked,
     /// An operator has declared it a copy. It only reads.
     Detached,
@@ -163,7 +166,8 @@ impl StoreClaim {
         StoreClaim { state, ..self.clone() }
     }
 
-    /// The claim under a new controller. If its process has not seen this cluster run, the cluster may be a copy.
+    /// The claim under a new controller. If its process has not seen this cluster run, the cluster may be a
+    /// copy.
     pub fn in_term(&self, term: u32, has_run: bool, random: u32) -> StoreClaim {
         let has_loss = term.saturating_sub(self.term) >= Term::LOSS_STEP;
         let mut next = StoreClaim { term, ..self.clone() };

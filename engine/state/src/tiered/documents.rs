@@ -1,4 +1,5 @@
-//! Manifests, their pages, and the index at the end of a data object. Each has a version, its own name and a checksum.
+//! Manifests, their pages, and the index at the end of a data object. Each has a version, its own name and a
+//! checksum.
 
 use super::{Lineage, ObjectName, Stamp};
 use crate::metadata::flat::{ReadContext, Reader, put_head, put_list};
@@ -38,7 +39,8 @@ pub trait Document: Sized + 'static {
         out.freeze()
     }
 
-    /// Decodes it. Fails with [`Code::ReadFailed`] for wrong bytes, and with [`Code::Unsupported`] for a later version.
+    /// Decodes it. Fails with [`Code::ReadFailed`] for wrong bytes, and with [`Code::Unsupported`] for a
+    /// later version.
     fn decode(bytes: &[u8], name: ObjectName) -> Result<Self> {
         let mut reader = Reader::new(bytes, READING);
         if bytes.split_last_chunk().is_none_or(|(rest, crc)| crc32c::crc32c(rest).to_le_bytes() != *crc)
@@ -77,7 +79,8 @@ pub struct Extent {
 }
 
 impl Extent {
-    /// The stand-in for lost objects whose names are unknown. No object has its name, so readers wait instead of skipping it.
+    /// The stand-in for lost objects whose names are unknown. No object has its name, so readers wait instead
+    /// of skipping it.
     pub fn hole(offsets: Range<Offset>, max_timestamp: UnixMillis) -> Extent {
         let name = ObjectName { stamp: Stamp::default(), random: offsets.start.0 };
         Extent {
@@ -293,7 +296,8 @@ impl Block {
 pub struct ObjectIndex {
     /// The blocks, in order.
     pub blocks: Vec<Block>,
-    /// The aborted transactions that overlap the object, by first offset. Their markers may be in later objects.
+    /// The aborted transactions that overlap the object, by first offset. Their markers may be in later
+    /// objects.
     pub aborted: Vec<AbortedTransaction>,
 }
 

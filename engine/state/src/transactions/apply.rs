@@ -55,7 +55,8 @@ impl Transactions {
                     if let Some(commit) = commit {
                         stage(self.begin(&mut state, producer, time, true)?, commit, offsets)?;
                     }
-                    // With epoch bumps, a producer aborts if it cannot know whether a lost request has begun anything.
+                    // With epoch bumps, a producer aborts if it cannot know whether a lost request has begun
+                    // anything.
                     if state.ongoing.is_none() && !(bumps_epoch && decision == Decision::Abort) {
                         return Err(not_begun());
                     }
@@ -108,7 +109,8 @@ impl Transactions {
         let producer = state.producer;
         if count >= bounds.ids_max as usize {
             return Err(limit(format!(
-                "the limit of {count} transactional ids is reached; reuse ids, or raise limits.transactional_ids_max"
+                "the limit of {count} transactional ids is reached; reuse ids, or raise \
+                 limits.transactional_ids_max"
             )));
         }
         if self.bytes >= bounds.id_bytes_max() {

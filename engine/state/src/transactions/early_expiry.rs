@@ -1,5 +1,5 @@
-//! The choice of transactional ids that expire early because the ids are near their limit. Expiry is fatal for a
-//! quiet producer, whose id is often the oldest, so only the applications with the most ids lose any.
+//! The choice of transactional ids that expire early because the ids are near their limit. Expiry is fatal
+//! for a quiet producer, whose id is often the oldest, so only the applications with the most ids lose any.
 
 use super::{TransactionBounds, TransactionalId, Transactions};
 use crate::fair_share::fair_share;

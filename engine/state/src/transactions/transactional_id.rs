@@ -46,8 +46,8 @@ pub struct DecidedTransaction {
 pub struct TransactionalId {
     /// The current producer.
     pub producer: ProducerEpoch,
-    /// The same producer before its last epoch bump, which it may not know of yet. `None` if a new instance has
-    /// taken over.
+    /// The same producer before its last epoch bump, which it may not know of yet. `None` if a new instance
+    /// has taken over.
     pub previous: Option<ProducerEpoch>,
     /// The producer's transaction timeout.
     pub timeout_ms: u32,
@@ -100,7 +100,8 @@ impl TransactionalId {
         }
         let cause = match (self.previous == Some(producer), self.last_decision) {
             (true, Some(Decision::Abort)) => format!(
-                "its transaction was aborted, for example after its timeout of {} ms; abort it too, and repeat it",
+                "its transaction was aborted, for example after its timeout of {} ms; abort it too, and \
+                 repeat it",
                 self.timeout_ms
             ),
             _ => "a newer epoch has the transactional id; close this producer".to_owned(),

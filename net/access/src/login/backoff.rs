@@ -1,5 +1,5 @@
-//! The delay before a refusal, which grows for an address that keeps failing. A correct login is never delayed, so one
-//! misconfigured client cannot lock out the others behind its NAT.
+//! The delay before a refusal, which grows for an address that keeps failing. A correct login is never
+//! delayed, so one misconfigured client cannot lock out the others behind its NAT.
 
 use crate::node::NodeSecurity;
 use flumen_io::Mono;
@@ -18,8 +18,8 @@ const FAILURES_TOLERATED: u32 = 3;
 const FAILURES_MAX: u32 = 10;
 const SLOT_BITS: u32 = 10;
 
-/// For each hash of an address, the time at which all its failures are forgotten. Addresses that collide share their
-/// failures, which keeps the memory fixed.
+/// For each hash of an address, the time at which all its failures are forgotten. Addresses that collide
+/// share their failures, which keeps the memory fixed.
 pub(super) struct Backoff(Box<[AtomicU64]>);
 
 impl Default for Backoff {
@@ -59,8 +59,8 @@ impl Backoff {
 }
 
 impl NodeSecurity {
-    /// Counts and audits a failed login that is not part of a session, such as one over HTTP. Returns how long to delay
-    /// the refusal.
+    /// Counts and audits a failed login that is not part of a session, such as one over HTTP. Returns how
+    /// long to delay the refusal.
     pub fn record_failed_login(
         &self,
         peer: SocketAddr,

@@ -1,5 +1,5 @@
-//! The wait for recent metadata before a refusal. A user that was just created through another node may not have reached
-//! this core yet, and clients treat a refusal as final.
+//! The wait for recent metadata before a refusal. A user that was just created through another node may not
+//! have reached this core yet, and clients treat a refusal as final.
 
 use crate::access::Access;
 use flumen_io::local::timeout;

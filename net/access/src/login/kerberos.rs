@@ -35,7 +35,8 @@ impl Default for KerberosPolicy {
 pub struct KerberosLogin {
     /// The library, with the node's keytab.
     pub acceptor: Arc<dyn TicketAcceptor>,
-    /// The realm of the rule `DEFAULT`. Without one, that rule maps no principal: a keytab can have several realms.
+    /// The realm of the rule `DEFAULT`. Without one, that rule maps no principal: a keytab can have several
+    /// realms.
     pub default_realm: Option<String>,
     /// The settings.
     pub policy: KerberosPolicy,

@@ -1,4 +1,5 @@
-//! Logins by password: PLAIN, SCRAM, and HTTP Basic. An unknown user gets the same messages as a wrong password.
+//! Logins by password: PLAIN, SCRAM, and HTTP Basic. An unknown user gets the same messages as a wrong
+//! password.
 
 use super::{Expected, Progress};
 use crate::access::Access;
@@ -18,8 +19,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 const CACHE_SLOTS: usize = 4096;
 
-/// The keyed hashes of passwords that were verified, so that a client's later connections need no PBKDF2. A hash covers
-/// the user's credentials, so it stops matching when they change. A concurrent write can only cause a miss.
+/// The keyed hashes of passwords that were verified, so that a client's later connections need no PBKDF2. A
+/// hash covers the user's credentials, so it stops matching when they change. A concurrent write can only
+/// cause a miss.
 pub(super) struct PasswordCache(Box<[[AtomicU64; 2]]>);
 
 impl Default for PasswordCache {
@@ -78,7 +80,8 @@ impl PasswordCheck {
 }
 
 impl NodeSecurity {
-    /// Verifies a password and returns the principal. This blocks for milliseconds, so never call it on a core.
+    /// Verifies a password and returns the principal. This blocks for milliseconds, so never call it on a
+    /// core.
     ///
     /// # Errors
     /// `AuthenticationFailed`, or `NotReady` before the cluster has its first user.

@@ -1,5 +1,6 @@
-//! The limits for connections that must log in and have not: on their requests, and on their number. When there are too
-//! many, the oldest are closed first. Refusing only new ones would let a few idle sockets lock every client out.
+//! The limits for connections that must log in and have not: on their requests, and on their number. When
+//! there are too many, the oldest are closed first. Refusing only new ones would let a few idle sockets lock
+//! every client out.
 
 use crate::access::Access;
 use flumen_io::IoBackend;
@@ -9,10 +10,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// The maximum size of a request before the login, including its framing.
 const FRAME_BYTES_MAX: usize = 64 * 1024;
-/// The maximum number of requests before the login, which bounds the unread responses. A login needs at most five.
+/// The maximum number of requests before the login, which bounds the unread responses. A login needs at most
+/// five.
 const REQUESTS_MAX: u32 = 16;
-/// The oldest connections are closed above this number, or above a quarter of `connections_max`. At twice the number,
-/// new connections are refused.
+/// The oldest connections are closed above this number, or above a quarter of `connections_max`. At twice the
+/// number, new connections are refused.
 const CONNECTIONS_MAX: usize = 2048;
 
 /// The connections of a node that wait for their login.
@@ -50,8 +52,8 @@ impl<B: IoBackend> Access<B> {
         }
     }
 
-    /// Checks a frame of `bytes` bytes against the limits before the login. Call it before each read, and once when the
-    /// frame is complete.
+    /// Checks a frame of `bytes` bytes against the limits before the login. Call it before each read, and
+    /// once when the frame is complete.
     ///
     /// # Errors
     /// `AuthenticationFailed` or `Busy`, after which the connection must be closed.

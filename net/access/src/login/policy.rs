@@ -86,7 +86,8 @@ impl LoginPolicy {
         };
         if name.is_empty() {
             return Err(failed(
-                "the certificate has an empty subject; reissue it with a common name, or see tls_principal_source",
+                "the certificate has an empty subject; reissue it with a common name, or see \
+                 tls_principal_source",
             ));
         }
         let user = self.principal_rules.apply(name);

@@ -1,5 +1,6 @@
-//! The admission of expensive login checks to the compute thread. TLS handshakes share that thread, so only a few checks
-//! are submitted at a time. Addresses that keep failing have their own queue, and do not hold up other clients.
+//! The admission of expensive login checks to the compute thread. TLS handshakes share that thread, so only a
+//! few checks are submitted at a time. Addresses that keep failing have their own queue, and do not hold up
+//! other clients.
 
 use crate::access::Access;
 use flumen_io::IoBackend;

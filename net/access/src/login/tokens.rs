@@ -74,14 +74,18 @@ impl<B: IoBackend> Access<B> {
         let (principal, proof) = self.with_login(|session, _| {
             let config = &session.node.login;
             let host = session.host();
-            let is_local = host.is_loopback() || config.local_addresses.iter().any(|own| own.to_canonical() == host);
+            let is_local =
+                host.is_loopback() || config.local_addresses.iter().any(|own| own.to_canonical() == host);
             let matches = |token: &String| !token.is_empty() && is_same_token(token.as_bytes(), message);
             if is_local && config.local_token.iter().any(matches) {
                 Ok((LOCAL_PRINCIPAL, Proof::LocalToken))
             } else if session.is_tls && config.probe_tokens.load().iter().any(matches) {
                 Ok((PROBE_PRINCIPAL, Proof::ProbeToken))
             } else {
-                Err(failed("the local token is not valid here; use `local-admin` of this node's data directory, on its machine"))
+                Err(failed(
+                    "the local token is not valid here; use `local-admin` of this node's data directory, on \
+                     its machine",
+                ))
             }
         })??;
         Ok(Progress::Complete(

@@ -13,7 +13,8 @@ pub fn failed_drives(shards: &[Value]) -> BTreeSet<String> {
             "failed" => format!("a failed drive at {directory}: see `flumen drive --help`"),
             _ => {
                 format!(
-                    "a new drive at {directory} that the controller has not accepted: keep the old drive, and see the node's log"
+                    "a new drive at {directory} that the controller has not accepted: keep the old drive, \
+                     and see the node's log"
                 )
             }
         })
@@ -37,8 +38,8 @@ pub(super) fn lost_writes<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeS
         let directory = shard["directory"].as_str()?;
         let node = &shard["node_id"];
         Some(format!(
-            "{directory} on node {node} is an old copy, so its sole replicas may lack acknowledged records: see \"An old \
-             copy of a node\" in docs/operate.md"
+            "{directory} on node {node} is an old copy, so its sole replicas may lack acknowledged records: \
+             see \"An old copy of a node\" in docs/operate.md"
         ))
     };
     shards.filter(|shard| shard["cluster"]["lost_writes"] == true).filter_map(warning).collect()

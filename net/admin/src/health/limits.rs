@@ -4,8 +4,8 @@ use super::snapshot::number;
 use flumen_config::display::{bytes, count};
 use serde_json::Value;
 
-/// Each limit's name in a shard's status, its subject, the percentage from which to warn, and the remedy. Early
-/// expiry holds transactional ids at 90%.
+/// Each limit's name in a shard's status, its subject, the percentage from which to warn, and the remedy.
+/// Early expiry holds transactional ids at 90%.
 const LIMITS: [(&str, &str, u64, &str); 4] = [
     ("offsets_bytes", "committed offsets", 80, "delete unused groups with `flumen group delete`"),
     ("groups", "consumer groups", 80, "delete unused ones, or raise limits.consumer_groups_max"),

@@ -18,8 +18,9 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
         }));
         warnings.extend(list("stalled").next().map(|partition| {
             format!(
-                "{queue}/{partition} has too many blocked or scheduled jobs, so all later jobs wait, whatever their key; \
-                 see `flumen queue jobs {queue}`. If it has far fewer than 200,000, raise limits.job_index_bytes"
+                "{queue}/{partition} has too many blocked or scheduled jobs, so all later jobs wait, \
+                 whatever their key; see `flumen queue jobs {queue}`. If it has far fewer than 200,000, \
+                 raise limits.job_index_bytes"
             )
         }));
         warnings.extend(list("full").next().map(|partition| {
@@ -27,16 +28,16 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
         }));
         warnings.extend(list("awaiting_deleted").next().map(|partition| {
             format!(
-                "{queue}/{partition} delivers no job while a purged one is still running, because its new leader \
-                 cannot read that job's key; wait until the job or its lock ends, or stop its worker"
+                "{queue}/{partition} delivers no job while a purged one is still running, because its new \
+                 leader cannot read that job's key; wait until the job or its lock ends, or stop its worker"
             )
         }));
         for (hash, partition) in list("keys").map(|key| (number(key, "/0"), number(key, "/1"))) {
             if partition_of_key.insert((queue, hash), partition).is_some_and(|other| other != partition) {
                 warnings.insert(format!(
                     "queue {queue} has had jobs with one key in two partitions within an hour, and does not \
-                     order those; unless partitions were added while it had jobs or dead letters, give all producers \
-                     one partitioner, in librdkafka partitioner=murmur2_random"
+                     order those; unless partitions were added while it had jobs or dead letters, give all \
+                     producers one partitioner, in librdkafka partitioner=murmur2_random"
                 ));
             }
         }

@@ -53,14 +53,15 @@ pub(super) fn conflicting_listeners<'a>(shards: impl Iterator<Item = &'a Value>)
         let mut listeners = (1..).zip(protocols.iter().zip(other_protocols));
         let (number, (protocol, other)) = listeners.find(|(_, (one, other))| !are_compatible(one, other))?;
         Some(format!(
-            "Kafka listener {number} is {protocol} on node {node} and {other} on node {other_node}, so its clients \
-             cannot reach both: give all nodes the same kafka_security, and remove only the last listener"
+            "Kafka listener {number} is {protocol} on node {node} and {other} on node {other_node}, so its \
+             clients cannot reach both: give all nodes the same kafka_security, and remove only the last \
+             listener"
         ))
     })
 }
 
-/// Clients of a listener see no leader for the partitions of a node that lacks it. Without `kafka_security`, that stays
-/// allowed, as in release 0.1.2.
+/// Clients of a listener see no leader for the partitions of a node that lacks it. Without `kafka_security`,
+/// that stays allowed, as in release 0.1.2.
 pub(super) fn missing_listener(shards: &[&Value]) -> Option<String> {
     let protocols =
         shards.iter().filter_map(|shard| shard["security"]["settings"]["kafka_security"].as_str());

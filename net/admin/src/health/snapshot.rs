@@ -214,7 +214,8 @@ impl Cluster {
         }
         let shards = || cluster.nodes.iter().flat_map(|node| &node.shards);
         cluster.mismatches = shards().flat_map(|shard| strings(&shard["cluster"]["mismatches"])).collect();
-        // The metadata's counts cover the leaders that do not report, but not the replicas that are out of sync.
+        // The metadata's counts cover the leaders that do not report, but not the replicas that are out of
+        // sync.
         for (node, count) in &mut cluster.unavailable_if_node_fails {
             let reported = shards().map(|shard| number(&shard["cluster"]["essential_nodes"][node], ""));
             *count = reported.sum::<u64>().max(*count);

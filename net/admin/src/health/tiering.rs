@@ -30,7 +30,8 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
                 .insert(format!("node {node} cannot reach the object store; see `flumen tiering status`"));
         }
         if tiering["claimed"] == false {
-            let warning = "a copy of this cluster could delete its objects in the store; upgrade all nodes, and run `flumen tiering attach`, which prevents a downgrade";
+            let warning = "a copy of this cluster could delete its objects in the store; upgrade all nodes, \
+                and run `flumen tiering attach`, which prevents a downgrade";
             warnings.insert(warning.to_owned());
         }
     }

@@ -1,4 +1,5 @@
-//! Warnings: risks that come from configuration, clocks or clients. They do not make a restart unsafe, and some need one.
+//! Warnings: risks that come from configuration, clocks or clients. They do not make a restart unsafe, and
+//! some need one.
 
 use super::hardware;
 use super::snapshot::{Cluster, held_bytes, number, strings};
@@ -111,7 +112,8 @@ fn cause(reason: HoldReason) -> &'static str {
     match reason {
         HoldReason::DefaultsMismatch => "another node's default keeps these records, or is not known yet",
         HoldReason::DefaultLowered => {
-            "a default was lowered; the hold ends within an hour, and the log has the command that keeps the records"
+            "a default was lowered; the hold ends within an hour, and the log has the command that keeps the \
+             records"
         }
         HoldReason::Clock => "a majority of the nodes' clocks does not confirm their age",
     }

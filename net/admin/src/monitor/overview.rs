@@ -1,4 +1,5 @@
-//! The rates and percentiles between two samples. The serialized names are those of `flumen top --json`. No I/O.
+//! The rates and percentiles between two samples. The serialized names are those of `flumen top --json`. No
+//! I/O.
 
 use super::{CLIENT_ID, NodeSample, Sample, ShardSample};
 use flumen_engine::activity::{ClientIdentity, DiskSpace, Latencies, QueueDepth, TopicActivity, Traffic};

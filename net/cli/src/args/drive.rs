@@ -7,7 +7,8 @@ use std::path::PathBuf;
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum DriveCommand {
-    /// Format an empty drive in place of a lost one. After the next start, the node copies only that drive's replicas.
+    /// Format an empty drive in place of a lost one. After the next start, the node copies only that drive's
+    /// replicas.
     #[command(after_help = "\
 Takes the configuration of `flumen start`. The node must be stopped. The controller accepts the new drive once the
 other replicas are complete. Until then, `flumen drive retry` returns to the old one.
@@ -18,13 +19,16 @@ Examples:
     Replace {
         #[command(flatten)]
         drive: DriveArgs,
-        /// Proceed although the old drive may have the only copy of some records. Partitions with one replica start empty.
+        /// Proceed although the old drive may have the only copy of some records. Partitions with one replica
+        /// start empty.
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Use a drive again with its data: after a repair, or in place of a replacement that the controller has not accepted.
+    /// Use a drive again with its data: after a repair, or in place of a replacement that the controller has
+    /// not accepted.
     Retry(DriveArgs),
-    /// Let the node start without a drive that is gone. It deletes nothing, and `flumen drive retry` undoes it.
+    /// Let the node start without a drive that is gone. It deletes nothing, and `flumen drive retry` undoes
+    /// it.
     Fail(DriveArgs),
 }
 

@@ -80,9 +80,10 @@ Examples:
         #[arg(long, value_name = "FLAG")]
         unset: Vec<MirrorFlag>,
     },
-    /// Compare the copy with its source: offsets, record checksums, groups and settings. It exits with 75 on a difference.
-    #[command(after_help = "\
-It reads every record on both sides. Records that retention or compaction has removed on one side are no difference.")]
+    /// Compare the copy with its source: offsets, record checksums, groups and settings. It exits with 75 on
+    /// a difference.
+    #[command(after_help = "It reads every record on both sides. Records that retention or compaction has \
+        removed on one side are no difference.")]
     Verify {
         /// The mirror.
         name: String,
@@ -105,9 +106,12 @@ It reads every record on both sides. Records that retention or compaction has re
         #[arg(long)]
         dry_run: bool,
     },
-    /// Let --follow-acls and --follow-users manage the entries that this cluster already has, as after a failback.
-    #[command(after_help = "\
-It adopts the ACLs, users and quotas that are equal on both sides, and lists the others. Super users are never changed.")]
+    /// Let --follow-acls and --follow-users manage the entries that this cluster already has, as after a
+    /// failback.
+    #[command(
+        after_help = "It adopts the ACLs, users and quotas that are equal on both sides, and lists the \
+        others. Super users are never changed."
+    )]
     Adopt {
         /// The mirror.
         name: String,
@@ -144,7 +148,8 @@ A promotion cannot be undone, and is safe to repeat.")]
         /// The source is lost: discard what is not copied, and abort open transactions.
         #[arg(long)]
         accept_loss: bool,
-        /// Only run the checks, and show what applications would notice. It exits with 75 if the promotion would be refused, or a group would miss records.
+        /// Only run the checks, and show what applications would notice. It exits with 75 if the promotion
+        /// would be refused, or a group would miss records.
         #[arg(long, conflicts_with = "accept_loss")]
         dry_run: bool,
         /// Has no effect: this dry run always fails on a problem.
@@ -170,7 +175,8 @@ pub struct StandbyArgs {
     /// Keep adding the source's ACLs, and remove the copied ones that it has removed.
     #[arg(long)]
     pub follow_acls: bool,
-    /// Copy a Flumen source's users and quotas, except super users, and follow their changes. It needs TLS and a super user there.
+    /// Copy a Flumen source's users and quotas, except super users, and follow their changes. It needs TLS
+    /// and a super user there.
     #[arg(long)]
     pub follow_users: bool,
 }

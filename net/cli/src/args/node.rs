@@ -26,7 +26,8 @@ pub struct ConfigArgs {
     /// Listen address for metrics, health checks and the web console over HTTP, or off [key: http].
     #[arg(long, value_name = "ADDR")]
     pub http: Option<String>,
-    /// Serve the web console on --http even without security on a network address, or not at all with off [key: console].
+    /// Serve the web console on --http even without security on a network address, or not at all with off
+    /// [key: console].
     #[arg(long, value_name = "WHEN", num_args = 0..=1, default_missing_value = "on")]
     pub console: Option<String>,
     /// Listen address for the other nodes of a cluster [key: peer].

@@ -77,10 +77,12 @@ pub struct ProduceArgs {
     /// A header to add to every record. Can be repeated.
     #[arg(short = 'H', long, value_name = "KEY=VALUE", value_parser = header)]
     pub header: Vec<Header>,
-    /// Schedule each job for this long after its line is read, such as 10m. The queue needs queue.schedule.enable=true.
+    /// Schedule each job for this long after its line is read, such as 10m. The queue needs
+    /// queue.schedule.enable=true.
     #[arg(long, value_name = "DURATION", value_parser = super::values::duration_ms)]
     pub delay: Option<u64>,
-    /// Schedule the jobs for this time, such as '2027-01-04 09:30' or 'next 02:00' (local time unless a zone is given).
+    /// Schedule the jobs for this time, such as '2027-01-04 09:30' or 'next 02:00' (local time unless a zone
+    /// is given).
     #[arg(long, value_name = "TIME", value_parser = super::values::due_time, conflicts_with = "delay")]
     pub at: Option<flumen_model::UnixMillis>,
     /// Produce empty values as null (tombstones). With --null=TEXT, values equal to TEXT are null.
@@ -157,8 +159,8 @@ pub struct ConsumeArgs {
     /// date, %T milliseconds.
     #[arg(short, long, default_value = "value")]
     pub format: Format,
-    /// Print a null value (a tombstone) as NULL, or with --null=TEXT as TEXT [default: as an empty value]. JSON
-    /// always has null.
+    /// Print a null value (a tombstone) as NULL, or with --null=TEXT as TEXT [default: as an empty value].
+    /// JSON always has null.
     #[arg(short = 'Z', long, value_name = "TEXT", num_args = 0..=1, require_equals = true, default_missing_value = "NULL")]
     pub null: Option<String>,
 }

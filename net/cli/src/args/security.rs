@@ -40,8 +40,8 @@ pub struct InitArgs {
     /// Further host names or IP addresses for every node's certificate, such as a load balancer's.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub alt_names: Vec<String>,
-    /// Trust the CAs in this PEM file instead of creating one. Without --ca-key, you add cert.pem and key.pem to
-    /// each node's folder.
+    /// Trust the CAs in this PEM file instead of creating one. Without --ca-key, you add cert.pem and key.pem
+    /// to each node's folder.
     #[arg(long, value_name = "FILE", value_parser = path)]
     pub ca: Option<PathBuf>,
     /// Issue the certificates with this private key of a CA in --ca. It is copied to DIR.
@@ -109,8 +109,8 @@ pub struct RotateArgs {
 pub struct RotateCaArgs {
     #[command(flatten)]
     pub rotation: RotateArgs,
-    /// With begin: change to the CAs in this PEM file instead of creating one. Without --ca-key, you replace the
-    /// certificates yourself after switch.
+    /// With begin: change to the CAs in this PEM file instead of creating one. Without --ca-key, you replace
+    /// the certificates yourself after switch.
     #[arg(long, value_name = "FILE", value_parser = path)]
     pub ca: Option<PathBuf>,
     /// With begin: the private key of a CA in --ca. It is copied to DIR.
@@ -119,7 +119,8 @@ pub struct RotateCaArgs {
     /// Also update this client folder, which is outside DIR. Repeat it with each step.
     #[arg(long = "client-folder", value_name = "FOLDER", value_parser = path)]
     pub client_folders: Vec<PathBuf>,
-    /// With switch: the validity of the new certificates in days [default: 3650 for a node, 730 for a client].
+    /// With switch: the validity of the new certificates in days [default: 3650 for a node, 730 for a
+    /// client].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub days: Option<u32>,
 }

@@ -141,8 +141,9 @@ fn flags_of_start_become_keys_and_override_set() {
 
 #[test]
 fn every_flag_of_start_is_a_key_of_the_configuration() {
-    let line = "flumen start --data d --native 127.0.0.1:1 --kafka off --http off --auto-create-topics false --default-partitions 3 --cores 0 --shards 1 --durable-write dsync \
-                --log-level warn --log-format json --require-existing --insecure";
+    let line = "flumen start --data d --native 127.0.0.1:1 --kafka off --http off --auto-create-topics false \
+        --default-partitions 3 --cores 0 --shards 1 --durable-write dsync --log-level warn --log-format json \
+        --require-existing --insecure";
     let Command::Start(start) = parsed(line).command else { panic!("not start") };
     let overrides = start.config.overrides();
     assert_eq!(overrides.len(), 13);

@@ -17,7 +17,8 @@ Examples:
     Set {
         /// s3://BUCKET/PREFIX or file:///DIRECTORY.
         url: String,
-        /// Proceed although the store lacks records that were uploaded. Their consumers wait until you trim them.
+        /// Proceed although the store lacks records that were uploaded. Their consumers wait until you trim
+        /// them.
         #[arg(long)]
         accept_loss: bool,
     },
@@ -46,7 +47,8 @@ Examples:
     Detach,
     /// Let this cluster upload and delete again.
     Attach {
-        /// Take the store over from another copy of the cluster, and give up the records that only that copy has uploaded.
+        /// Take the store over from another copy of the cluster, and give up the records that only that copy
+        /// has uploaded.
         #[arg(long)]
         accept_loss: bool,
     },
@@ -66,7 +68,8 @@ pub struct RestoreTopic {
     /// The old topic's id, if the store has several topics of that name.
     #[arg(long)]
     pub id: Option<String>,
-    /// The start of the old cluster whose uploads count, if a copy of it has used the store. The refusal lists them.
+    /// The start of the old cluster whose uploads count, if a copy of it has used the store. The refusal
+    /// lists them.
     #[arg(long, value_name = "TAG")]
     pub history: Option<String>,
     /// Change one of the topic's settings. It may be repeated.

@@ -88,7 +88,8 @@ pub struct CreateTopic {
     /// Create a queue, whose records are deleted once workers acknowledge them. Same as --set queue=true
     #[arg(long)]
     pub queue: bool,
-    /// Create a compacted topic, which keeps the newest record of each key. Same as --set cleanup.policy=compact
+    /// Create a compacted topic, which keeps the newest record of each key. Same as --set
+    /// cleanup.policy=compact
     #[arg(long, conflicts_with = "queue")]
     pub compact: bool,
     /// A topic setting. Can be repeated. `flumen topic describe` lists the settings.

@@ -115,8 +115,8 @@ fn delete(args: &AclFilterArgs, servers: &Servers) -> Result<Vec<Acl>> {
         }
     }
     if filter.resource_name.is_some() {
-        // A revocation that a wildcard or prefix defeats must not look complete. The caller may have deleted its
-        // own right to list.
+        // A revocation that a wildcard or prefix defeats must not look complete. The caller may have deleted
+        // its own right to list.
         let filter = AclFilter { pattern: PatternFilter::Match, ..filter };
         let left = node_client.call_node(&ListAclsRequest { filter }).map_or(Vec::new(), |reply| reply.acls);
         if !left.is_empty() {

@@ -88,7 +88,8 @@ fn reassignment_of(args: &ReassignArgs, servers: &Servers) -> Result<AdminOperat
     let replicas = nodes_of(args, &node_client)?.len();
     if !(args.cancel || args.shrink) && args.to.len() < replicas {
         let message = format!(
-            "{name}/{number} has {replicas} replicas; name a node for each, or use --shrink to remove the others"
+            "{name}/{number} has {replicas} replicas; name a node for each, or use --shrink to remove the \
+             others"
         );
         return Err(Error::new(Code::InvalidRequest, message));
     }
@@ -133,8 +134,8 @@ fn check_finalized(servers: &Servers) -> Result<()> {
     {
         if began.elapsed() > NOTE_INTERVAL {
             let message = format!(
-                "node {} has features that are still off, because the controller does not know them; upgrade all \
-                 nodes, and run this again",
+                "node {} has features that are still off, because the controller does not know them; upgrade \
+                 all nodes, and run this again",
                 node.node
             );
             return Err(Error::new(Code::Unsupported, message));

@@ -30,8 +30,8 @@ pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
 
 pub(super) fn gather(servers: &Servers) -> Result<Cluster> {
     Cluster::gather(&of_shards(&mut NodeClient::connect(servers)?)?, &connect).ok_or_else(|| {
-        let message = "this is a standalone node; use `flumen status`, or create a cluster by starting it with \
-             --peer and other nodes with --join";
+        let message = "this is a standalone node; use `flumen status`, or create a cluster by starting it \
+            with --peer and other nodes with --join";
         Error::new(Code::InvalidRequest, message)
     })
 }

@@ -1,4 +1,5 @@
-//! `flumen cluster maintenance`: sets a node's live setting `maintenance`, and waits until its leaders have left.
+//! `flumen cluster maintenance`: sets a node's live setting `maintenance`, and waits until its leaders have
+//! left.
 
 use super::cluster::gather;
 use crate::args::cluster::NodeArgs;

@@ -114,7 +114,8 @@ fn warn(response: &Response) {
     if !response.promoted_with_loss.is_empty() {
         let topics = response.promoted_with_loss.join(", ");
         print::note(&format!(
-            "warning: these topics may lack records of the source, so their offsets continue after a gap: {topics}"
+            "warning: these topics may lack records of the source, so their offsets continue after a gap: \
+             {topics}"
         ));
     }
     response.warnings.iter().for_each(|warning| print::note(&format!("warning: {}", escape::line(warning))));

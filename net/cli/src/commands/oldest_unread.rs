@@ -1,4 +1,5 @@
-//! The search for the oldest record that a consumer has yet to read. Markers and aborted records do not count.
+//! The search for the oldest record that a consumer has yet to read. Markers and aborted records do not
+//! count.
 
 use crate::args::values::OffsetSpec;
 use flumen_admin::node_client::{NodeClient, now};

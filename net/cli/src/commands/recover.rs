@@ -96,7 +96,8 @@ impl Row {
             (.., missing) => (
                 partition,
                 format!(
-                    "{} older records that no other node has, and records from offset {end} on, if there were any",
+                    "{} older records that no other node has, and records from offset {end} on, if there \
+                     were any",
                     units::count(missing)
                 ),
             ),
@@ -118,7 +119,9 @@ impl Recovery {
             false => table_of("LOSES", &lost),
         };
         if !at_risk.is_empty() {
-            text += "\nthese continue from a surviving replica, and lose nothing unless it was lagging or offline:\n";
+            text += "\n\
+                these continue from a surviving replica, and lose nothing unless it was lagging or \
+                offline:\n";
             text += &table_of("AT RISK", &at_risk);
         }
         text

@@ -128,7 +128,8 @@ fn status_text(status: &Status) -> String {
     text.extend(problem_line("warning".to_owned(), &status.notice));
     if status.topics.is_empty() {
         return text
-            + "to use it, run `flumen topic alter NAME --set remote.storage.enable=true --set local.retention.ms=1h`\n";
+            + "to use it, run `flumen topic alter NAME --set remote.storage.enable=true --set \
+                local.retention.ms=1h`\n";
     }
     let mut table = sizes_table(&[("TOPIC", Align::Left), ("STATE", Align::Left)]);
     for topic in &status.topics {
@@ -230,7 +231,8 @@ pub(super) fn restore(args: &RestoreTopic, servers: &Servers, output: OutputForm
     });
     if let Some(ms) = restored.retention_ms {
         print::note(&format!(
-            "note: records older than {} will expire; `flumen topic alter {name} --set retention.ms=-1` keeps them",
+            "note: records older than {} will expire; `flumen topic alter {name} --set retention.ms=-1` \
+             keeps them",
             units::duration(Duration::from_millis(ms))
         ));
     }

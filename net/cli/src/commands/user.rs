@@ -117,7 +117,8 @@ fn check_is_new(node_client: &mut NodeClient, name: &str) -> Result<()> {
         return Ok(());
     }
     let message = format!(
-        "user {name} already exists; `flumen acl add` gives it more rights, and `flumen user passwd` a new password"
+        "user {name} already exists; `flumen acl add` gives it more rights, and `flumen user passwd` a new \
+         password"
     );
     Err(Error::new(Code::UserExists, message))
 }
@@ -126,8 +127,8 @@ fn unknown_user(name: &str) -> Error {
     Error::new(Code::UnknownUser, format!("user {name} does not exist; `flumen user list` shows all users"))
 }
 
-/// Whether a request that failed has certainly changed nothing. `UserExists` may come from a retry of a request that
-/// succeeded.
+/// Whether a request that failed has certainly changed nothing. `UserExists` may come from a retry of a
+/// request that succeeded.
 fn had_no_effect(error: &Error) -> bool {
     matches!(error.kind(), Kind::Invalid | Kind::Full) && error.code != Code::UserExists
 }
@@ -161,8 +162,8 @@ fn add(node_client: &mut NodeClient, args: &AddUserArgs, folder: &ClientFolder) 
             return error;
         }
         let remedy = format!(
-            "the user may have been created with the password in {folder}: if `flumen user list` shows it, grant its \
-             rights with `flumen acl add`, otherwise delete that folder and try again"
+            "the user may have been created with the password in {folder}: if `flumen user list` shows it, \
+             grant its rights with `flumen acl add`, otherwise delete that folder and try again"
         );
         with_remedy(error, &remedy)
     })?;
@@ -237,7 +238,8 @@ fn set_super_user(node_client: &mut NodeClient, name: &str, is_super_user: bool)
     Ok(UserChange { name: name.to_owned(), super_user: Some(is_super_user), ..UserChange::default() })
 }
 
-/// Includes the ACLs for all users. A principal of a certificate or token is known only by its ACLs and quotas.
+/// Includes the ACLs for all users. A principal of a certificate or token is known only by its ACLs and
+/// quotas.
 fn describe(node_client: &mut NodeClient, principal: &str) -> Result<UserDetails> {
     let name = name_of(principal);
     let user = users(node_client)?.remove(name);

@@ -1,4 +1,5 @@
-//! Text tables: a header line, then rows, with two spaces between columns. The `tabular` crate does the layout.
+//! Text tables: a header line, then rows, with two spaces between columns. The `tabular` crate does the
+//! layout.
 
 use super::escape;
 use std::fmt;

@@ -58,8 +58,8 @@ impl Client {
         Client::with_bootstrap_servers(servers, settings)
     }
 
-    /// Uses TLS and a login for all connections of the producers, subscribers and other handles that are created
-    /// afterwards.
+    /// Uses TLS and a login for all connections of the producers, subscribers and other handles that are
+    /// created afterwards.
     pub fn with_security(mut self, security: Security) -> Client {
         self.target.security = security;
         self

@@ -1,4 +1,5 @@
-//! The blocking use of the reactor. Nothing runs between two calls, so each call sends all its bytes before it returns.
+//! The blocking use of the reactor. Nothing runs between two calls, so each call sends all its bytes before
+//! it returns.
 
 use crate::core::moment::Moment;
 use crate::core::session::Engine;

@@ -47,8 +47,8 @@ impl Producer {
         })
     }
 
-    /// Lets records time out only after a whole delivery timeout without a success or a report of throttling. A bulk
-    /// load then survives a quota or a link that is too slow to empty the buffer in time.
+    /// Lets records time out only after a whole delivery timeout without a success or a report of throttling.
+    /// A bulk load then survives a quota or a link that is too slow to empty the buffer in time.
     pub fn time_out_only_without_progress(&mut self) {
         self.driver.engine().time_out_only_without_progress();
     }
@@ -86,8 +86,8 @@ impl Producer {
         Ok(Ticket(self.begin_owned(record)))
     }
 
-    /// Like [`Producer::send`], for a [conditional append](crate#conditional-appends) of records of one partition. The
-    /// result is the location of the first.
+    /// Like [`Producer::send`], for a [conditional append](crate#conditional-appends) of records of one
+    /// partition. The result is the location of the first.
     pub fn send_at(&mut self, records: &[NewRecord], expected: Offset) -> Result<Ticket> {
         self.make_room(records);
         self.last_tag += 1;
@@ -99,8 +99,8 @@ impl Producer {
         Ok(Ticket(tag))
     }
 
-    /// Makes a [conditional append](crate#conditional-appends), and waits for its result. The caller sees a failure at
-    /// once, so it needs no [`Producer::resume`].
+    /// Makes a [conditional append](crate#conditional-appends), and waits for its result. The caller sees a
+    /// failure at once, so it needs no [`Producer::resume`].
     pub fn append_at(&mut self, records: &[NewRecord], expected: Offset) -> Result<RecordMetadata> {
         let Ticket(tag) = self.send_at(records, expected)?;
         let result = self.wait_for(tag);

@@ -19,8 +19,9 @@ use std::time::{Duration, Instant};
 
 /// A connection on the caller's thread.
 ///
-/// The server stops reading while 4,096 requests or 4 MiB of replies wait for it, so read replies before that many
-/// are in flight. A login with a limited lifetime is renewed during sends and reads, so an idle connection expires.
+/// The server stops reading while 4,096 requests or 4 MiB of replies wait for it, so read replies before that
+/// many are in flight. A login with a limited lifetime is renewed during sends and reads, so an idle
+/// connection expires.
 ///
 /// ```no_run
 /// use flumen_client::blocking::RawConnection;
@@ -363,8 +364,8 @@ impl RawConnection {
         if self.core.is_logging_in() { self.flush() } else { Ok(()) }
     }
 
-    /// Logs in again if that is due. In blocking mode it waits for the result, since a caller that sends without
-    /// acks never reads.
+    /// Logs in again if that is due. In blocking mode it waits for the result, since a caller that sends
+    /// without acks never reads.
     fn renew_session(&mut self) -> Result<()> {
         self.start_renewal()?;
         while self.core.is_logging_in() && !self.nonblocking {

@@ -36,7 +36,8 @@ impl TransactionalProducer {
         self.producer.driver.engine().begin()
     }
 
-    /// Buffers a record, and blocks only while the buffer is full. If the record fails later, so does the commit.
+    /// Buffers a record, and blocks only while the buffer is full. If the record fails later, so does the
+    /// commit.
     pub fn send(&mut self, record: &NewRecord) -> Result<(), Error> {
         self.producer.driver.engine().check_open()?;
         self.discard_results();

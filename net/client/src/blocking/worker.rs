@@ -33,8 +33,9 @@ impl Deref for Job {
     }
 }
 
-/// Acquires records from a queue on the caller's thread. Created by [`Client::worker`](crate::blocking::Client::worker).
-/// An acknowledgement fails with `NotAcquired` if the lock has expired and another worker has acquired the record.
+/// Acquires records from a queue on the caller's thread. Created by
+/// [`Client::worker`](crate::blocking::Client::worker). An acknowledgement fails with `NotAcquired` if the
+/// lock has expired and another worker has acquired the record.
 #[derive(Debug)]
 pub struct Worker(nonblocking::Worker);
 
@@ -59,7 +60,8 @@ impl Worker {
         Ok(acquired.map(|(record, delivery_count)| Job { record: record.clone(), delivery_count }))
     }
 
-    /// Renews the locks of the held records. Call it at least ten times per `queue.lock.ms` during a long job.
+    /// Renews the locks of the held records. Call it at least ten times per `queue.lock.ms` during a long
+    /// job.
     pub fn keep_alive(&mut self) {
         self.0.keep_alive();
     }

@@ -109,7 +109,8 @@ impl Acknowledger {
         self.held.retain(|(_, token)| token.as_ref().is_none_or(|token| token.strong_count() > 0));
     }
 
-    /// Starts to acknowledge records of one partition atomically. [`Acknowledger::next_range_result`] has the result.
+    /// Starts to acknowledge records of one partition atomically. [`Acknowledger::next_range_result`] has the
+    /// result.
     pub fn acknowledge_ranges(
         &mut self,
         group: RaftGroupId,

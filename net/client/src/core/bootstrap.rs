@@ -46,7 +46,8 @@ impl BootstrapNodes {
         self.all.get(self.at).cloned()
     }
 
-    /// The address of another node, a different one for each attempt. `alias` is the current node's advertised address.
+    /// The address of another node, a different one for each attempt. `alias` is the current node's
+    /// advertised address.
     pub(crate) fn other(&self, attempt: u32, alias: Option<&Arc<str>>) -> Option<Arc<str>> {
         let others = self.all.iter().skip(self.at + 1).chain(self.all.iter().take(self.at));
         let mut others = others.filter(|address| Some(*address) != alias);

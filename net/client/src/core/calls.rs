@@ -166,8 +166,8 @@ impl Calls {
         }
     }
 
-    /// Handles a lost connection, and returns the calls that fail with it. `is_refused` means that the node has
-    /// executed nothing on it.
+    /// Handles a lost connection, and returns the calls that fail with it. `is_refused` means that the node
+    /// has executed nothing on it.
     pub(crate) fn lost(
         &mut self,
         endpoint: Endpoint,
@@ -231,8 +231,8 @@ impl Calls {
         std::mem::take(&mut self.calls).into_keys().collect()
     }
 
-    /// Fails the calls to partitions that are missing from the response to `refresh`. Later calls stay: their topic
-    /// may not have been requested, or may be newer than the response.
+    /// Fails the calls to partitions that are missing from the response to `refresh`. Later calls stay: their
+    /// topic may not have been requested, or may be newer than the response.
     pub(crate) fn fail_deleted(
         &mut self,
         refresh: CallId,

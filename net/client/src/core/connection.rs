@@ -1,6 +1,6 @@
-//! The protocol state of one connection: the handshake and login, correlation ids, and the order of requests in flight.
-//! Bytes go in and events come out. It has no socket, clock or retries; after a failure its owner opens a new
-//! connection.
+//! The protocol state of one connection: the handshake and login, correlation ids, and the order of requests
+//! in flight. Bytes go in and events come out. It has no socket, clock or retries; after a failure its owner
+//! opens a new connection.
 
 use crate::core::channel::Channel;
 use crate::core::login::Login;
@@ -22,8 +22,8 @@ use flumen_wire::{
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
-/// The correlation id of the hello and the login. Requests use other ids, and an error for the whole connection uses
-/// [`u32::MAX`].
+/// The correlation id of the hello and the login. Requests use other ids, and an error for the whole
+/// connection uses [`u32::MAX`].
 const HELLO_CORRELATION: u32 = 0;
 
 /// An event from the server.
@@ -114,8 +114,8 @@ impl Connection {
         Connection::greet(&HelloRequest::following(client_id, shard))
     }
 
-    /// Starts a connection with TLS and a login, as far as `security` has them. `address` is the `host:port` that
-    /// the socket was connected to. Requests are held back until the login is complete. The owner calls
+    /// Starts a connection with TLS and a login, as far as `security` has them. `address` is the `host:port`
+    /// that the socket was connected to. Requests are held back until the login is complete. The owner calls
     /// [`Connection::renew_session`] at [`Connection::renewal_time`].
     pub fn open_secure(
         hello: &HelloRequest,
@@ -148,7 +148,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// A connection that also accepts gap frames. They are no [`Event`], so the owner must call [`Connection::take_gap_frames`].
+    /// A connection that also accepts gap frames. They are no [`Event`], so the owner must call
+    /// [`Connection::take_gap_frames`].
     pub(crate) fn open_with_gap_frames(
         hello: HelloRequest,
         security: &Security,
@@ -173,7 +174,8 @@ impl Connection {
         self.channel.as_ref()?.login.as_ref()?.renew_at()
     }
 
-    /// Starts to log in again if that is due; other requests continue meanwhile. Write the outgoing bytes afterwards.
+    /// Starts to log in again if that is due; other requests continue meanwhile. Write the outgoing bytes
+    /// afterwards.
     pub fn renew_session(&mut self, now: Moment) {
         if let Some(request) = self.login().and_then(|login| login.renew(now)) {
             self.send_login(&request);
@@ -190,8 +192,8 @@ impl Connection {
         self.channel.is_none()
     }
 
-    /// Whether the node has accepted a login or responded to a request. It refuses a client without a login only
-    /// at the first request.
+    /// Whether the node has accepted a login or responded to a request. It refuses a client without a login
+    /// only at the first request.
     pub(crate) fn has_served(&self) -> bool {
         self.has_served
     }
@@ -326,8 +328,8 @@ impl Connection {
     }
 
     /// Like [`Connection::send_batch`], for a caller that writes the batch itself: `header` is set to the
-    /// bytes that precede it. Everything in [`Connection::outgoing`] must be written first. Not for a connection
-    /// with TLS or a login.
+    /// bytes that precede it. Everything in [`Connection::outgoing`] must be written first. Not for a
+    /// connection with TLS or a login.
     pub fn begin_batch(
         &mut self,
         raft_group: RaftGroupId,

@@ -225,7 +225,8 @@ impl Link {
         self.last_error = Some(error);
     }
 
-    /// Checks the timeouts: renews the login, pings an idle server, and returns an error if the link must be closed.
+    /// Checks the timeouts: renews the login, pings an idle server, and returns an error if the link must be
+    /// closed.
     pub(crate) fn check_time(&mut self, now: Moment, settings: &Settings) -> Option<Error> {
         let live = self.live.as_mut()?;
         let silent = live.last_activity.until(now);

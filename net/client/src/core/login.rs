@@ -75,7 +75,8 @@ impl Login {
             (None, true) => {}
             _ => {
                 let message = format!(
-                    "failed to log in: the server does not follow {}; check that the address is a node of the cluster",
+                    "failed to log in: the server does not follow {}; check that the address is a node of \
+                     the cluster",
                     mechanism.name()
                 );
                 return Err(Error::new(Code::AuthenticationFailed, message));

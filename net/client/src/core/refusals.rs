@@ -1,5 +1,5 @@
-//! The rule for when TLS and login failures are final. One node's refusal is not: during a rolling restart that
-//! node may not be secured yet, or may have a certificate that is about to be replaced.
+//! The rule for when TLS and login failures are final. One node's refusal is not: during a rolling restart
+//! that node may not be secured yet, or may have a certificate that is about to be replaced.
 
 use crate::security::is_security_refusal;
 use flumen_model::{Code, Error};
@@ -17,9 +17,9 @@ impl Refusals {
         self.latest.clear();
     }
 
-    /// Records a failed attempt at one of `nodes` nodes, which are tried in turn. Once all have failed, returns
-    /// the error for the caller if most of them refused the client. Users are the same on all nodes, so a single
-    /// failed login is enough when the other nodes are offline.
+    /// Records a failed attempt at one of `nodes` nodes, which are tried in turn. Once all have failed,
+    /// returns the error for the caller if most of them refused the client. Users are the same on all nodes,
+    /// so a single failed login is enough when the other nodes are offline.
     pub(crate) fn record(&mut self, error: &Error, nodes: usize) -> Option<Error> {
         self.latest.push_back(is_security_refusal(error).then(|| error.clone()));
         self.latest.drain(..self.latest.len().saturating_sub(nodes));

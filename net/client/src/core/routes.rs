@@ -203,7 +203,8 @@ impl Routes {
             .any(|place| place.node == BOOTSTRAP)
     }
 
-    /// Whether the bootstrap node has led a partition and knows no successor, as when it is cut off from its peers.
+    /// Whether the bootstrap node has led a partition and knows no successor, as when it is cut off from its
+    /// peers.
     pub(crate) fn has_bootstrap_node_stepped_down(&self) -> bool {
         let mut former = self.leaderless.iter().filter_map(|raft_group| self.leaders.get(raft_group)?.place);
         former.any(|place| Some(place.node) == self.bootstrap_node)

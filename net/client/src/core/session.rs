@@ -265,8 +265,8 @@ impl Session {
         link.for_request(now)
     }
 
-    /// Sends a request if its shard is connected, and returns its correlation id; `Reply` or `Down` follows. Unlike a
-    /// call it allocates nothing, and is not retried.
+    /// Sends a request if its shard is connected, and returns its correlation id; `Reply` or `Down` follows.
+    /// Unlike a call it allocates nothing, and is not retried.
     pub(crate) fn send_once<R: Request>(&mut self, request: &R, place: Endpoint, now: Moment) -> Option<u32> {
         let connection = self.links.get_mut(&place)?.for_request(now)?;
         connection.check_has(R::KIND).and_then(|()| connection.send(request)).ok()
@@ -324,7 +324,8 @@ impl Session {
         self.calls.add(send, Route::Shard(ShardId(0)), OnLoss::Retry, now, &self.settings)
     }
 
-    /// Allows connections again after the nodes have refused the client, because the caller waits for a result.
+    /// Allows connections again after the nodes have refused the client, because the caller waits for a
+    /// result.
     pub(crate) fn resume(&mut self) {
         self.is_suspended = false;
     }

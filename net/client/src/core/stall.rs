@@ -59,7 +59,8 @@ impl Stall {
             Obstacle::NoLeader(error) => Error::new(
                 Code::NotReady,
                 format!(
-                    "{error}; a majority of the nodes may be offline or unreachable: see `flumen cluster status`"
+                    "{error}; a majority of the nodes may be offline or unreachable: see `flumen cluster \
+                     status`"
                 ),
             ),
             Obstacle::Unreachable(error) | Obstacle::Refused(error) => error.clone(),

@@ -21,7 +21,8 @@ use std::time::Duration;
 
 /// Acquired records wait this long for the application before they are returned.
 const BUFFER_TIMEOUT: Duration = Duration::from_millis(500);
-/// The interval of metadata refreshes, and the longest wait of a request. Both delay the use of an added partition.
+/// The interval of metadata refreshes, and the longest wait of a request. Both delay the use of an added
+/// partition.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a deleted queue has to be recreated before the worker reports an error.
 const RECREATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,7 +101,8 @@ pub struct WorkerEngine {
     refusing: BTreeSet<Endpoint>,
     scratch: Scratch,
     pub(crate) spare_headers: open::SpareHeaders,
-    /// Unanswered requests that return records. Their leaders get no other request, so that the records keep their order.
+    /// Unanswered requests that return records. Their leaders get no other request, so that the records keep
+    /// their order.
     returning: BTreeMap<CallId, RaftGroupId>,
     acquired: VecDeque<Result<AcquiredRecord>>,
     /// When the records in `acquired` are returned.
@@ -224,8 +226,8 @@ impl WorkerEngine {
         self.scratch.leaders = leaders;
     }
 
-    /// How long a leader may hold a request. In a cluster, a longer wait would hide a silent node, and delay the request for
-    /// a partition that the leader has just taken over.
+    /// How long a leader may hold a request. In a cluster, a longer wait would hide a silent node, and delay
+    /// the request for a partition that the leader has just taken over.
     pub(crate) fn long_poll(&self) -> Duration {
         let wait = if self.session.can_fail_over() { PROBE_INTERVAL } else { REFRESH_INTERVAL };
         wait.min(self.session.settings().request_timeout / 2)
@@ -273,8 +275,8 @@ impl WorkerEngine {
         self.acquired.push_back(Err(self.session.explain(Error::new(Code::UnknownTopic, message))));
     }
 
-    /// Returns buffered records once the application has been busy for too long. Requests to several leaders can all be answered,
-    /// so this is needed even with `records_max` 1.
+    /// Returns buffered records once the application has been busy for too long. Requests to several leaders
+    /// can all be answered, so this is needed even with `records_max` 1.
     fn return_unfetched(&mut self, now: Moment) {
         if !self.acquired.iter().any(Result::is_ok) {
             self.return_at = None;
@@ -302,7 +304,8 @@ impl WorkerEngine {
             Err(error) if is_retriable(&error) && matches!(id, RequestId::Correlation(..)) => {
                 self.refusing.insert(place);
             }
-            // The queue was deleted, and perhaps recreated; or the leader does not know of an added partition yet.
+            // The queue was deleted, and perhaps recreated; or the leader does not know of an added partition
+            // yet.
             Err(error) if error.code == Code::UnknownTopic => {
                 self.session.routes().invalidate();
                 self.retry_at = now.plus(MISSING_BACKOFF);

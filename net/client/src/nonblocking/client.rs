@@ -10,7 +10,8 @@ use crate::{
 use flumen_model::Result;
 use std::time::Duration;
 
-/// The bootstrap addresses and client settings. Each handle has its own connections, and opens them on first use.
+/// The bootstrap addresses and client settings. Each handle has its own connections, and opens them on first
+/// use.
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(super) target: Target,
@@ -41,7 +42,8 @@ impl Client {
         Client { resolver, ..self }
     }
 
-    /// Lets a call that waits spin for this long before it sleeps. That saves the thread's wake-up, and occupies its CPU.
+    /// Lets a call that waits spin for this long before it sleeps. That saves the thread's wake-up, and
+    /// occupies its CPU.
     pub fn with_busy_poll(self, busy_poll: Duration) -> Client {
         Client { busy_poll, ..self }
     }

@@ -19,8 +19,8 @@ pub(crate) struct Connecting {
 }
 
 impl Connecting {
-    /// Starts to connect to one of the addresses of `host:port`. `silent` counts abandoned attempts, so each retry
-    /// starts with another address.
+    /// Starts to connect to one of the addresses of `host:port`. `silent` counts abandoned attempts, so each
+    /// retry starts with another address.
     pub(crate) fn to_any(address: &str, mut found: Vec<SocketAddr>, silent: usize) -> Result<Connecting> {
         let none =
             Error::new(Code::InvalidRequest, format!("{address} resolves to no address; use host:port"));

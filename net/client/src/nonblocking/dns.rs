@@ -1,5 +1,5 @@
-//! A connection attempt to a DNS name. It connects to the first addresses while it waits for those of the other family
-//! (RFC 8305).
+//! A connection attempt to a DNS name. It connects to the first addresses while it waits for those of the
+//! other family (RFC 8305).
 
 mod exchange;
 mod message;
@@ -67,7 +67,8 @@ fn check_if_ready(attempt: Connecting) -> Result<ConnectState> {
     }
 }
 
-/// Each step gets a new epoll set, because a closed socket stays in the old one while a forked child has a copy.
+/// Each step gets a new epoll set, because a closed socket stays in the old one while a forked child has a
+/// copy.
 fn watch(search: &Search, attempts: &[Connecting]) -> Result<OwnedFd> {
     let attempts = attempts.iter().map(|attempt| (attempt.stream.as_fd(), EventFlags::OUT));
     let watched = epoll::create(CreateFlags::CLOEXEC).and_then(|epoll| {

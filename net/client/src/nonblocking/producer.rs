@@ -77,8 +77,8 @@ impl Producer {
         Ok(())
     }
 
-    /// Like [`Producer::send`], for a [conditional append](crate#conditional-appends) of records of one partition. The
-    /// result is the location of the first.
+    /// Like [`Producer::send`], for a [conditional append](crate#conditional-appends) of records of one
+    /// partition. The result is the location of the first.
     pub fn send_at(
         &mut self,
         records: &[RecordRef<'_>],
@@ -117,7 +117,8 @@ impl Producer {
         })
     }
 
-    /// Sends all buffered records, and returns whether all have a result within `wait`. Poll for the results afterwards.
+    /// Sends all buffered records, and returns whether all have a result within `wait`. Poll for the results
+    /// afterwards.
     #[must_use]
     pub fn flush(&mut self, wait: Duration) -> bool {
         self.0.run(wait, |engine, now| engine.drain(now).then_some(())).is_some()

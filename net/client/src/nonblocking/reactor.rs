@@ -1,4 +1,5 @@
-//! The reactor that runs a handle's engines on the caller's thread, with all their sockets behind one epoll descriptor.
+//! The reactor that runs a handle's engines on the caller's thread, with all their sockets behind one epoll
+//! descriptor.
 
 use super::socket::Socket;
 use super::waker::Waker;
@@ -70,7 +71,8 @@ impl<E: Engines> Reactor<E> {
         })
     }
 
-    /// A reactor that nothing wakes or embeds. It uses the system's resolver, and reads a sole socket without a poll.
+    /// A reactor that nothing wakes or embeds. It uses the system's resolver, and reads a sole socket without
+    /// a poll.
     pub(crate) fn blocking(target: &Target, mut engines: E) -> Result<Reactor<E>> {
         let descriptors = epoll::create(CreateFlags::CLOEXEC).and_then(|epoll| {
             let waker = Waker::new()?;
@@ -132,7 +134,8 @@ impl<E: Engines> Reactor<E> {
         self.run_until(wait, false, ready)
     }
 
-    /// Like `run`, until a wake-up. A flush is not interrupted: it often follows a wake-up that no poll has consumed.
+    /// Like `run`, until a wake-up. A flush is not interrupted: it often follows a wake-up that no poll has
+    /// consumed.
     pub(super) fn poll<T>(
         &mut self,
         wait: Duration,
@@ -187,7 +190,8 @@ impl<E: Engines> Reactor<E> {
         result
     }
 
-    /// Reads before any timeout is checked: a response that has waited in its socket is not late. Returns the time.
+    /// Reads before any timeout is checked: a response that has waited in its socket is not late. Returns the
+    /// time.
     fn catch_up(&mut self) -> Moment {
         let now = self.now();
         if self.read_at.until(now) < READ_INTERVAL { now } else { self.turn(Duration::ZERO) }
@@ -236,7 +240,8 @@ impl<E: Engines> Reactor<E> {
         !ready.is_empty()
     }
 
-    /// Waits in the read of the only socket, which saves a system call. Returns false if that is not possible.
+    /// Waits in the read of the only socket, which saves a system call. Returns false if that is not
+    /// possible.
     fn read_directly(&mut self, wait: Duration) -> bool {
         if !self.reads_directly || wait.is_zero() || self.sockets.len() > 1 || self.process.check().is_err() {
             return false;
@@ -266,7 +271,8 @@ impl<E: Engines> Reactor<E> {
         }
     }
 
-    /// Waits until the sockets have taken all queued bytes. The engines run meanwhile, so that they can fail over.
+    /// Waits until the sockets have taken all queued bytes. The engines run meanwhile, so that they can fail
+    /// over.
     pub(crate) fn write_all(&mut self) {
         self.write(self.now());
         while let Some((since, token)) =
@@ -374,7 +380,8 @@ impl<E: Engines> Reactor<E> {
 
     fn remove(&mut self, token: u64) -> Option<Socket> {
         let socket = self.sockets.remove(&token)?;
-        // Closing is not enough while a forked child has a copy of the descriptor. The child shares the epoll instance too.
+        // Closing is not enough while a forked child has a copy of the descriptor. The child shares the epoll
+        // instance too.
         if self.process.check().is_ok() {
             let _ = epoll::delete(&self.epoll, &socket);
         }

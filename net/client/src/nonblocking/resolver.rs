@@ -1,5 +1,5 @@
-//! Name resolution without a thread: literal addresses, the hosts file, and then DNS. Nothing is cached, so each
-//! connection sees changed addresses and settings.
+//! Name resolution without a thread: literal addresses, the hosts file, and then DNS. Nothing is cached, so
+//! each connection sees changed addresses and settings.
 
 use super::dns::{Lookup, SearchPlan};
 use crate::core::moment::Moment;
@@ -69,7 +69,8 @@ impl Resolver {
     }
 }
 
-/// The settings of resolv.conf(5): the host name's domain, overridden by the file, overridden by the environment.
+/// The settings of resolv.conf(5): the host name's domain, overridden by the file, overridden by the
+/// environment.
 fn configuration(file: String, host_name: &str, variable: impl Fn(&str) -> Option<String>) -> Config {
     let lines = [
         host_name.split_once('.').map(|(_, domain)| format!("search {domain}")),

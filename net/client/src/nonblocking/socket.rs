@@ -74,7 +74,8 @@ impl Socket {
         self.receive(buffer, RecvFlags::DONTWAIT)
     }
 
-    /// Like [`Socket::read`], but blocks. The timeout is rounded down, to avoid a system call for every small change.
+    /// Like [`Socket::read`], but blocks. The timeout is rounded down, to avoid a system call for every small
+    /// change.
     pub(super) fn read_within(&mut self, buffer: &mut [u8], wait: Duration) -> Result<usize> {
         let rounded = Duration::from_millis(1 << wait.as_millis().max(1).ilog2());
         if let Socket::Connected { stream, read_timeout, .. } = self

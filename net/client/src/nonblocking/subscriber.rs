@@ -101,8 +101,8 @@ impl Subscriber {
         self.reactor.engines.set_paused(topic, partition.map(PartitionNumber), false)
     }
 
-    /// Returns whether every partition has its position within `wait`, so that no later record is missed. A member needs at
-    /// least one partition. An error is that of the next poll.
+    /// Returns whether every partition has its position within `wait`, so that no later record is missed. A
+    /// member needs at least one partition. An error is that of the next poll.
     pub fn wait_ready(&mut self, wait: Duration) -> Result<bool> {
         Ok(self.reactor.run(wait, |engine, _| engine.readiness()).transpose()?.is_some())
     }
@@ -112,7 +112,8 @@ impl Subscriber {
         self.reactor.run(wait, |engine, _| engine.position(topic, PartitionNumber(partition))).transpose()
     }
 
-    /// Asks the leader of any partition for its last stable offset. After `None`, the next call continues the same request.
+    /// Asks the leader of any partition for its last stable offset. After `None`, the next call continues the
+    /// same request.
     pub fn end_offset(&mut self, topic: &str, partition: u32, wait: Duration) -> Result<Option<Offset>> {
         self.reactor.run(wait, |engine, _| engine.end_offset(topic, PartitionNumber(partition))).transpose()
     }
@@ -127,12 +128,14 @@ impl Subscriber {
         self.reactor.engines.next_event()
     }
 
-    /// Changes the position in a partition. Directly after [`Subscriber::add_topic`], it applies to the first assignment.
+    /// Changes the position in a partition. Directly after [`Subscriber::add_topic`], it applies to the first
+    /// assignment.
     pub fn seek(&mut self, topic: &str, partition: u32, to: Start) -> Result<()> {
         self.reactor.update(|engine, now| engine.seek(topic, PartitionNumber(partition), to, now))
     }
 
-    /// The next record, or `None` after `wait`. An error stops one partition, and the others continue with the next call.
+    /// The next record, or `None` after `wait`. An error stops one partition, and the others continue with
+    /// the next call.
     pub fn poll(&mut self, wait: Duration) -> Result<Option<&Record>> {
         if let Some(record) = self.borrowed.take() {
             self.reactor.engines.spare_headers.recycle(record);
@@ -186,8 +189,8 @@ impl Subscriber {
         commit.error.take().map_or(Ok(done.is_some()), Err)
     }
 
-    /// Completes the latest commit, and leaves the consumer group. Returns whether that is done within `wait`. It makes a
-    /// commit of its own only after [`Subscriber::enable_auto_commit`].
+    /// Completes the latest commit, and leaves the consumer group. Returns whether that is done within
+    /// `wait`. It makes a commit of its own only after [`Subscriber::enable_auto_commit`].
     pub fn close(&mut self, wait: Duration) -> Result<bool> {
         let until = self.reactor.now().plus(wait);
         if self.commits_on_close {

@@ -13,7 +13,8 @@ impl Waker {
         eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map(|fd| Waker(Arc::new(fd)))
     }
 
-    /// Makes the poll that waits now, or else the next that finds nothing, return `None`. It is async-signal-safe.
+    /// Makes the poll that waits now, or else the next that finds nothing, return `None`. It is
+    /// async-signal-safe.
     pub fn wake(&self) {
         // Any count but 0 wakes, in either byte order, and the write fails only if the counter is full.
         let _ = rustix::io::write(&self.0, &1_u64.to_le_bytes());

@@ -41,8 +41,8 @@ impl Engines for WorkerEngines {
     }
 }
 
-/// Acquires records from a queue without blocking. Its calls renew the locks of all records that it has not acknowledged.
-/// When it is dropped, the node redelivers those.
+/// Acquires records from a queue without blocking. Its calls renew the locks of all records that it has not
+/// acknowledged. When it is dropped, the node redelivers those.
 #[derive(Debug)]
 pub struct Worker {
     reactor: Reactor<WorkerEngines>,
@@ -93,7 +93,8 @@ impl Worker {
         self.reactor.update(|engines, now| engines.acknowledger.acknowledge(partition, offset, verdict, now))
     }
 
-    /// Returns whether all acknowledgements are complete within `wait`, or the first that has failed since the last result.
+    /// Returns whether all acknowledgements are complete within `wait`, or the first that has failed since
+    /// the last result.
     pub fn flush(&mut self, wait: Duration) -> Result<bool> {
         let result = self.reactor.run(wait, |engines, _| engines.acknowledger.take_result());
         self.awaits_flush = result.is_none();
@@ -121,7 +122,8 @@ impl Worker {
         self.reactor.waker.clone()
     }
 
-    /// The time after which to call [`Worker::acquire`] even if the descriptor is not readable. Every call can change it.
+    /// The time after which to call [`Worker::acquire`] even if the descriptor is not readable. Every call
+    /// can change it.
     pub fn timeout(&mut self) -> Duration {
         let WorkerEngines { acquirer, acknowledger } = &self.reactor.engines;
         let is_flushed = acknowledger.is_idle() && std::mem::take(&mut self.awaits_flush);

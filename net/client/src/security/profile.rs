@@ -55,10 +55,11 @@ impl Profile {
             let before = &text.as_bytes()[..error.span().map_or(0, |span| span.start.min(text.len()))];
             let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
             if let Some(what) = text.lines().nth(line - 1).and_then(|line| line.chars().find_map(lookalike)) {
-return profile.invalid(format!("line {line} has {what}; replace it with a plain one"));
-}
-profile.invalid(format!(
-                "line {line} is not valid TOML; name the {FILE_NAME} that `flumen user add` writes, or its folder"
+                return profile.invalid(format!("line {line} has {what}; replace it with a plain one"));
+            }
+            profile.invalid(format!(
+                "line {line} is not valid TOML; name the {FILE_NAME} that `flumen user add` writes, or its \
+                 folder"
             ))
         })?;
         match profile.table.keys().find(|key| !KEYS.contains(&key.as_str())).map(String::as_str) {

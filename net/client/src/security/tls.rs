@@ -1,5 +1,5 @@
-//! The TLS layer of one connection, without I/O. Everything that is read from the socket is decrypted at once,
-//! so no plaintext waits here while the I/O layer waits for a silent socket.
+//! The TLS layer of one connection, without I/O. Everything that is read from the socket is decrypted at
+//! once, so no plaintext waits here while the I/O layer waits for a silent socket.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::limits::HELLO_BYTES_MAX;
@@ -96,7 +96,8 @@ fn failed(address: &str, error: &rustls::Error) -> Error {
     Error::new(Code::Tls, format!("failed to use TLS with {address}: {}", explain(error, Side::Client)))
 }
 
-/// Interprets a native error frame in place of the node's handshake. Its text is unauthenticated and not shown.
+/// Interprets a native error frame in place of the node's handshake. Its text is unauthenticated and not
+/// shown.
 fn plaintext_refusal(address: &str, received: &[u8]) -> Option<Error> {
     let Ok(Next::Frame { header, frame_bytes }) = frame::next(received, HELLO_BYTES_MAX) else { return None };
     if header.kind() != FrameKind::Hello.reply_number() {

@@ -35,8 +35,9 @@ impl Producer {
         Delivery::new(shared.clone(), place)
     }
 
-    /// Sends records of one partition as a [conditional append](crate#conditional-appends). The future resolves to the
-    /// location of the first. Fails at once, and sends nothing, if they cannot form such an append.
+    /// Sends records of one partition as a [conditional append](crate#conditional-appends). The future
+    /// resolves to the location of the first. Fails at once, and sends nothing, if they cannot form such an
+    /// append.
     pub fn send_at(&self, records: &[NewRecord], expected: Offset) -> Result<Delivery> {
         let shared = &self.owner.0;
         let place = borrow_all(records, wall_clock(), |records| {

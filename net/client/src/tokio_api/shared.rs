@@ -151,8 +151,8 @@ impl<E: AsyncEngine> Shared<E> {
         }
     }
 
-    /// Writes as much as the sockets accept. Returns true if the engine needs another step: a socket has failed, or has
-    /// taken a large write.
+    /// Writes as much as the sockets accept. Returns true if the engine needs another step: a socket has
+    /// failed, or has taken a large write.
     fn write(&self, state: &mut State<E>, now: Moment) -> bool {
         let mut lost = Vec::new();
         let mut has_drained = false;

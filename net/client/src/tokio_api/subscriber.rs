@@ -122,8 +122,9 @@ impl Subscriber {
         }
     }
 
-    /// The offsets that were deleted before they were read, since the last call. [`Subscriber::next`] passes a gap without
-    /// returning: a program that reads up to an offset must poll [`Subscriber::positions`] while no record comes.
+    /// The offsets that were deleted before they were read, since the last call. [`Subscriber::next`] passes
+    /// a gap without returning: a program that reads up to an offset must poll [`Subscriber::positions`]
+    /// while no record comes.
     pub fn take_gaps(&mut self) -> Vec<(Arc<str>, PartitionNumber, Range<Offset>)> {
         self.owner.0.lock().engine.take_gaps()
     }

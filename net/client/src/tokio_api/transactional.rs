@@ -15,8 +15,8 @@ use std::sync::Arc;
 /// Writes records to any partitions, all or none of them. Created by
 /// [`Client::transactional_producer`](crate::Client::transactional_producer).
 ///
-/// Commit or abort before dropping it: an open transaction holds back consumers until its timeout. If the future of a
-/// commit or an abort is dropped, call it again.
+/// Commit or abort before dropping it: an open transaction holds back consumers until its timeout. If the
+/// future of a commit or an abort is dropped, call it again.
 ///
 /// ```no_run
 /// # use flumen_client::{Client, CommitError, GroupSettings, NewRecord, TransactionSettings};
@@ -63,7 +63,8 @@ impl TransactionalProducer {
         self.shared().lock().engine.begin()
     }
 
-    /// Buffers a record, and waits only while the buffer is full. If the record fails later, so does the commit.
+    /// Buffers a record, and waits only while the buffer is full. If the record fails later, so does the
+    /// commit.
     pub async fn send(&self, record: NewRecord) -> Result<(), Error> {
         self.producer.ready().await?;
         self.shared().lock().engine.check_open()?;

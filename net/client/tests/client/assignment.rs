@@ -1,4 +1,5 @@
-//! Tests of an application's control over a subscriber's partitions: seek, pause, unsubscribe, commits and events.
+//! Tests of an application's control over a subscriber's partitions: seek, pause, unsubscribe, commits and
+//! events.
 
 use crate::subscriber::{assert_silent, fill, node, read, read_values, world};
 use crate::world::{NetworkFaults, World};

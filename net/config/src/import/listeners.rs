@@ -170,7 +170,8 @@ impl Listeners {
         let has_authorizer = value(properties, "authorizer.class.name").is_some();
         if !has_authorizer && self.0.iter().all(|one| one.protocol == SecurityProtocol::Plaintext) {
             draft.values.insert("insecure", true.to_string());
-            let text = "as in Kafka, any client that reaches a port can read and delete everything; see docs/security.md";
+            let text = "as in Kafka, any client that reaches a port can read and delete everything; see \
+                docs/security.md";
             draft.note(NoteKind::Step, "insecure", text);
             return;
         }
@@ -203,7 +204,8 @@ impl Listeners {
             draft.values.insert("kerberos_keytab", quoted("/etc/flumen/kafka.keytab"));
             draft.note(NoteKind::Step, "kerberos_keytab", "copy a keytab for the advertised hosts there");
             if value(properties, "super.users").is_some() {
-                let text = "list the administrators' principals before you promote them, or their logins are refused";
+                let text = "list the administrators' principals before you promote them, or their logins are \
+                    refused";
                 draft.note(NoteKind::Step, "kerberos_super_users", text);
             }
         }
@@ -230,7 +232,8 @@ impl Listeners {
         let has_rules = properties.keys().any(|name| name.ends_with("ssl.principal.mapping.rules"));
         if self.offer("OAUTHBEARER") || (has_rules && self.offer(CERTIFICATE_LOGIN)) {
             let text = "a token or certificate for this name is a super user; unless it is one in Kafka, \
-                        promote another user with a password, and run `flumen user demote admin` before clients connect";
+                promote another user with a password, and run `flumen user demote admin` before clients \
+                connect";
             draft.note(NoteKind::Step, "User:admin", text);
         }
     }
@@ -239,7 +242,8 @@ impl Listeners {
         self.0.iter().flat_map(|one| &one.methods).any(|method| method.starts_with(prefix))
     }
 
-    /// The number of different values that a login setting has among the listeners that use its equivalent key.
+    /// The number of different values that a login setting has among the listeners that use its equivalent
+    /// key.
     pub(super) fn count_values(&self, properties: &Properties, setting: &str, key: &str) -> usize {
         let is_user = |method: &&&str| match key.split('_').next() {
             Some("kerberos") => **method == "GSSAPI",

@@ -76,15 +76,16 @@ fn unused_capacity(config: &Config, resources: &Resources, shards: u16) -> Optio
     let cores = cores(config, resources);
     let has = counted(shards.into(), "shard");
     match config.shards {
-        Some(wanted) if wanted > shards && config.is_set("shards") => {
-            Some(format!("shards is {wanted}, but the node has {has}; stop it and run `flumen expand` with the same configuration"))
-        }
+        Some(wanted) if wanted > shards && config.is_set("shards") => Some(format!(
+            "shards is {wanted}, but the node has {has}; stop it and run `flumen expand` with the same \
+             configuration"
+        )),
         // `flumen quickstart` limits its shards without the setting.
         Some(_) if !config.is_set("shards") => None,
         _ => (cores > 2 * usize::from(shards)).then(|| {
             format!(
-                "the node has {has}, so most of its {cores} cores are unused; if it is short of CPU, stop it and run \
-                 `flumen expand --shards N` with the same configuration (docs/hardware.md)"
+                "the node has {has}, so most of its {cores} cores are unused; if it is short of CPU, stop it \
+                 and run `flumen expand --shards N` with the same configuration (docs/hardware.md)"
             )
         }),
     }
@@ -96,7 +97,8 @@ fn cores(config: &Config, resources: &Resources) -> usize {
     time.map_or(usize::MAX, |time| time as usize).clamp(1, resources.cpus.len().max(1))
 }
 
-/// Each busy journal writes about once a millisecond on a cloud disk. Beyond the disk's IOPS limit, all of them wait.
+/// Each busy journal writes about once a millisecond on a cloud disk. Beyond the disk's IOPS limit, all of
+/// them wait.
 fn shards_per_drive(resources: &Resources) -> u16 {
     const WRITES_PER_SHARD: u64 = 1000;
     let affordable = resources.durable_writes_per_second.map_or(u64::MAX, |writes| writes / WRITES_PER_SHARD);
@@ -146,7 +148,8 @@ fn fit_caches(config: &mut Config, resources: &Resources, shards: u64) {
 fn fit_descriptors(config: &mut Config, resources: &Resources, shards: u64) {
     let (_, all) = resources.descriptors;
     let available = all.saturating_sub(DESCRIPTORS_OF_NODE + DESCRIPTORS_OF_SHARD * shards);
-    // A pair of shards on two nodes has up to four links: Raft and RPC, in each direction. The cluster may still grow.
+    // A pair of shards on two nodes has up to four links: Raft and RPC, in each direction. The cluster may
+    // still grow.
     let links =
         config.peer.map_or(0, |_| (4 * shards * shards * NODES_MAX as u64).min(available / LINKS_DIVISOR));
     let available = available - links;

@@ -1,4 +1,5 @@
-//! The TLS side of a client listener: handshakes within limits on number and time, and the log of their failures.
+//! The TLS side of a client listener: handshakes within limits on number and time, and the log of their
+//! failures.
 
 use super::handshake::{Failure, Handshake};
 use super::limit::{HandshakeLimit, Turn};
@@ -14,8 +15,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most handshake steps in the compute thread's queue. Logins and the handshakes of other nodes share that queue,
-/// and must not wait behind a connection storm.
+/// The most handshake steps in the compute thread's queue. Logins and the handshakes of other nodes share
+/// that queue, and must not wait behind a connection storm.
 const STEPS_MAX: usize = 4;
 /// While other clients wait for their turn, a handshake gets only one in this many parts of its timeout.
 const CONTENDED_TIMEOUT_DIVISOR: u32 = 4;
@@ -31,16 +32,16 @@ pub struct TlsAcceptor<B> {
 }
 
 impl<B: IoBackend> TlsAcceptor<B> {
-    /// `timeout` applies to the wait for a turn, and again to the handshake. With one deadline for both, an overloaded
-    /// node would spend its time on handshakes that are about to expire.
+    /// `timeout` applies to the wait for a turn, and again to the handshake. With one deadline for both, an
+    /// overloaded node would spend its time on handshakes that are about to expire.
     pub fn new(backend: B, tls: Arc<NodeTls>, timeout: Duration) -> TlsAcceptor<B> {
         let limit = HandshakeLimit::new();
         let steps = Semaphore::new(STEPS_MAX);
         TlsAcceptor { backend, tls, timeout, limit, steps, log: LogLimit::default() }
     }
 
-    /// Runs the handshake that starts with `first_bytes`, with the node's current certificate. A failure is logged
-    /// and reported to `on_failure`, and then the socket is closed.
+    /// Runs the handshake that starts with `first_bytes`, with the node's current certificate. A failure is
+    /// logged and reported to `on_failure`, and then the socket is closed.
     pub async fn accept(
         &self,
         socket: B::Stream,
@@ -90,8 +91,9 @@ impl<B: IoBackend> TlsAcceptor<B> {
         let mut session =
             handshake.accept(self.tls.server_config(), first_bytes).await.map_err(|mut failure| {
                 if failure.error.code == Code::Closed {
-                    failure.error.message += "; the client has exited or has rejected this node's certificate; if \
-                        this repeats, check that it trusts the CA and uses a name in the certificate";
+                    failure.error.message += "; the client has exited or has rejected this node's \
+                        certificate; if this repeats, check that it trusts the CA and uses a name in the \
+                        certificate";
                 }
                 failure
             })?;
@@ -102,8 +104,8 @@ impl<B: IoBackend> TlsAcceptor<B> {
         Ok(session)
     }
 
-    /// Completes when a handshake has used up its time. It is cut short for waiting clients only while the compute
-    /// thread keeps up, since otherwise the delay is not its client's fault.
+    /// Completes when a handshake has used up its time. It is cut short for waiting clients only while the
+    /// compute thread keeps up, since otherwise the delay is not its client's fault.
     async fn expire(&self, turn: &Turn<'_>) {
         for _ in 0..CONTENDED_TIMEOUT_DIVISOR {
             self.backend.sleep(self.timeout / CONTENDED_TIMEOUT_DIVISOR).await;

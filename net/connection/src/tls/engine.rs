@@ -1,5 +1,5 @@
-//! The interface to rustls, which has two APIs. Clients get the unbuffered one, which copies less. Links between nodes
-//! need the buffered one, since only that exports their channel binding.
+//! The interface to rustls, which has two APIs. Clients get the unbuffered one, which copies less. Links
+//! between nodes need the buffered one, since only that exports their channel binding.
 
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_model::Result;
@@ -19,11 +19,12 @@ pub(super) const OVERHEAD_BYTES: usize = 512;
 pub(super) trait TlsEngine: Send + std::any::Any {
     fn state(&self) -> &rustls::CommonState;
 
-    /// Processes a prefix of `ciphertext`, and returns its size: 0 after a close_notify. It may append plaintext to `buf`,
-    /// up to its capacity.
+    /// Processes a prefix of `ciphertext`, and returns its size: 0 after a close_notify. It may append
+    /// plaintext to `buf`, up to its capacity.
     fn feed(&mut self, ciphertext: &mut [u8], buf: &mut BytesMut) -> Result<usize>;
 
-    /// Moves plaintext that is left from earlier input to `buf`. Returns its size, 0 at the end of the stream, or `None`.
+    /// Moves plaintext that is left from earlier input to `buf`. Returns its size, 0 at the end of the
+    /// stream, or `None`.
     fn read(&mut self, buf: &mut BytesMut) -> Option<usize>;
 
     /// Encrypts a bounded prefix of `slices`, and removes it from them. Small slices share a record.
@@ -41,8 +42,8 @@ pub(super) trait TlsEngine: Send + std::any::Any {
     }
 }
 
-/// The size of the record at the start of `bytes`. An incomplete or invalid header counts as a record, so that rustls
-/// rejects an invalid one without a wait for more.
+/// The size of the record at the start of `bytes`. An incomplete or invalid header counts as a record, so
+/// that rustls rejects an invalid one without a wait for more.
 pub(super) fn record_bytes(bytes: &[u8]) -> usize {
     let Some(&[kind, _, _, high, low]) = bytes.first_chunk() else { return RECORD_HEADER_BYTES };
     let payload = usize::from(u16::from_be_bytes([high, low]));

@@ -1,5 +1,5 @@
-//! Both sides of the TLS handshake. The core only moves bytes, and all cryptography runs on the compute thread. The
-//! callers apply the timeout.
+//! Both sides of the TLS handshake. The core only moves bytes, and all cryptography runs on the compute
+//! thread. The callers apply the timeout.
 
 use super::buffered::buffered;
 use super::session::TlsSession;
@@ -20,7 +20,8 @@ use std::time::Duration;
 /// The size of the first read. Most ClientHellos fit.
 const FIRST_READ_BYTES: usize = 1024;
 const READ_BYTES: usize = 4096;
-/// The most that the other end may send during a handshake. A chain of four RSA-4096 certificates takes 8 KiB.
+/// The most that the other end may send during a handshake. A chain of four RSA-4096 certificates takes 8
+/// KiB.
 const RECEIVED_BYTES_MAX: usize = 32 * 1024;
 /// How long the alert of a failed handshake waits for space in the socket's buffer.
 const ALERT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,13 +30,14 @@ const ALERT_TIMEOUT: Duration = Duration::from_secs(1);
 pub const UNEXPECTED_TLS: &str = "the client started a TLS handshake on a plaintext port; turn TLS off \
     in the client, or use a listener with TLS, for which you start the node with --security";
 
-/// Whether a connection's first bytes start a TLS handshake. A Kafka request starts with at most 0x06, and Flumen's
-/// own protocols with `F`.
+/// Whether a connection's first bytes start a TLS handshake. A Kafka request starts with at most 0x06, and
+/// Flumen's own protocols with `F`.
 pub fn starts_tls(first_bytes: &[u8]) -> bool {
     matches!(first_bytes, [0x16] | [0x16, 0x03, ..])
 }
 
-/// Waits for the first bytes of a connection. `None` if it ends without any, like a load balancer's health check.
+/// Waits for the first bytes of a connection. `None` if it ends without any, like a load balancer's health
+/// check.
 pub async fn read_first_bytes(socket: &impl Stream) -> Option<BytesMut> {
     let (read, received) = socket.read(BytesMut::with_capacity(FIRST_READ_BYTES)).await;
     matches!(read, Ok(Read::Bytes(_))).then_some(received)

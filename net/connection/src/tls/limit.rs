@@ -1,5 +1,6 @@
-//! The limits on a listener's concurrent TLS handshakes. A connection over a limit waits for its turn and holds only its
-//! first bytes, so that all the clients behind one address get in while other addresses overtake them.
+//! The limits on a listener's concurrent TLS handshakes. A connection over a limit waits for its turn and
+//! holds only its first bytes, so that all the clients behind one address get in while other addresses
+//! overtake them.
 
 use flumen_io::local::{Semaphore, SemaphorePermit};
 use std::cell::RefCell;

@@ -42,13 +42,14 @@ impl TlsSession {
         Ok(())
     }
 
-    /// Passes up to `bytes` bytes of ciphertext to rustls, and returns how many it took: none after a close_notify.
+    /// Passes up to `bytes` bytes of ciphertext to rustls, and returns how many it took: none after a
+    /// close_notify.
     fn feed(&mut self, bytes: usize, buf: &mut BytesMut) -> Result<usize> {
         self.engine.feed(&mut self.ciphertext[..bytes], buf).inspect(|fed| self.ciphertext.advance(*fed))
     }
 
-    /// Appends plaintext to `buf`, up to its capacity. `None` if more ciphertext is needed; all of the present
-    /// ciphertext has been consumed then.
+    /// Appends plaintext to `buf`, up to its capacity. `None` if more ciphertext is needed; all of the
+    /// present ciphertext has been consumed then.
     pub(super) fn decrypt(&mut self, buf: &mut BytesMut) -> Option<Result<Read>> {
         let before = buf.len();
         let mut end = None;

@@ -1,5 +1,5 @@
-//! Reads and writes on an established TLS session. Only a write sends anything: what a read has to reply, such as a
-//! key update, leaves with the next write. So a read never waits for a blocked write.
+//! Reads and writes on an established TLS session. Only a write sends anything: what a read has to reply,
+//! such as a key update, leaves with the next write. So a read never waits for a blocked write.
 
 use super::session::TlsSession;
 use bytes::{Bytes, BytesMut};
@@ -16,7 +16,8 @@ use std::time::Duration;
 
 /// The bytes that are encrypted or decrypted before other tasks get a turn: about 100 µs of work.
 const BYTES_PER_YIELD: usize = 256 * 1024;
-/// The range of the size of a read from the socket, which follows the size of the caller's buffer. A whole record fits.
+/// The range of the size of a read from the socket, which follows the size of the caller's buffer. A whole
+/// record fits.
 const RECEIVE_BYTES_MIN: usize = 17 * 1024;
 const RECEIVE_BYTES_MAX: usize = BYTES_PER_YIELD;
 /// How long close_notify waits for space in the socket's buffer.
@@ -82,7 +83,8 @@ impl<B: IoBackend> TlsStream<B> {
         }
     }
 
-    /// Reads ciphertext. The session has none left at this point, so a cancelled read loses only an empty buffer.
+    /// Reads ciphertext. The session has none left at this point, so a cancelled read loses only an empty
+    /// buffer.
     async fn receive(&self, socket: &B::Stream, buf: &mut BytesMut) -> io::Result<Read> {
         let spare = buf.capacity() - buf.len();
         let wanted = spare.clamp(RECEIVE_BYTES_MIN, RECEIVE_BYTES_MAX);

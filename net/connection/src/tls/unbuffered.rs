@@ -1,5 +1,5 @@
-//! The server's end of a client connection, on rustls's unbuffered API. A record is decrypted in the buffer that has
-//! received it, unless it spans two reads.
+//! The server's end of a client connection, on rustls's unbuffered API. A record is decrypted in the buffer
+//! that has received it, unless it spans two reads.
 
 use super::engine::{ENCRYPT_BYTES_MAX, OVERHEAD_BYTES, TlsEngine, consume, record_bytes};
 use bytes::{Bytes, BytesMut};
@@ -19,7 +19,8 @@ const GATHER_BYTES: usize = 4096;
 
 pub(super) struct Unbuffered {
     connection: UnbufferedServerConnection,
-    /// The records of an incomplete handshake message, which rustls needs again, and then an incomplete record.
+    /// The records of an incomplete handshake message, which rustls needs again, and then an incomplete
+    /// record.
     held: Vec<u8>,
     /// The start of that record.
     seen: usize,

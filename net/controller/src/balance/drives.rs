@@ -1,5 +1,5 @@
-//! The free space that each drive will have after the plan so far, and the moves that it allows. A drive without a report
-//! allows every move.
+//! The free space that each drive will have after the plan so far, and the moves that it allows. A drive
+//! without a report allows every move.
 
 use super::layout::PlannedPartition;
 use crate::drive_reports::DriveReports;
@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 /// A plan aims at this multiple of the low-space threshold, so that a drive is not low again at once.
 const HEADROOM: i128 = 2;
-/// Relief needs a drive that keeps more than this multiple of the source's free space. No other move may create such a gap,
-/// so plans do not undo each other. Directories on one filesystem never have it.
+/// Relief needs a drive that keeps more than this multiple of the source's free space. No other move may
+/// create such a gap, so plans do not undo each other. Directories on one filesystem never have it.
 const GAP: i128 = 2;
 
 pub(super) struct Drive<'a> {
@@ -69,7 +69,8 @@ impl<'a> Drives<'a> {
         self.by_shard.get(&shard).map(|index| &self.all[*index])
     }
 
-    /// Adds (1) or removes (−1) the effect of a partition's planned placement. A copy in progress counts in full.
+    /// Adds (1) or removes (−1) the effect of a partition's planned placement. A copy in progress counts in
+    /// full.
     pub(super) fn count(&mut self, part: &PlannedPartition<'_>, more: i64) {
         let bytes = i128::from(more) * part.bytes();
         let stored = part.partition.replicas.iter().filter(|replica| !part.partition.is_adding(replica));

@@ -158,7 +158,8 @@ impl Balancer<'_, '_> {
         self.level_off(|bin| bin.parts.len() as i64, |high, low| high - low > 1, Self::move_one, pause).await
     }
 
-    /// Moves the partition that needs the least copying and best evens out cores, shard numbers, load and its topic.
+    /// Moves the partition that needs the least copying and best evens out cores, shard numbers, load and its
+    /// topic.
     fn move_one(&mut self, from: usize, to: usize) -> bool {
         let high = &self.bins[from];
         let low = &self.bins[to];

@@ -35,7 +35,8 @@ impl PlannedPartition<'_> {
     }
 }
 
-/// The number of replicas on other nodes that have another shard number. Each such pair of shards needs connections.
+/// The number of replicas on other nodes that have another shard number. Each such pair of shards needs
+/// connections.
 pub(super) fn misaligned(places: &[ShardAddress], (node, shard): ShardAddress) -> i64 {
     places.iter().filter(|other| other.0 != node && other.1 != shard).count() as i64
 }
@@ -148,8 +149,8 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// The shard with the fewest replicas among those with space, preferably with the number that the partition has on
-    /// other nodes. `None` if it has the maximum.
+    /// The shard with the fewest replicas among those with space, preferably with the number that the
+    /// partition has on other nodes. `None` if it has the maximum.
     pub(super) fn emptiest_shard(
         &self,
         part: &PlannedPartition<'_>,

@@ -28,7 +28,8 @@ impl Layout<'_> {
         }
     }
 
-    /// A shard on the emptiest suitable drive. The replica's own node comes first, which keeps nodes and racks even.
+    /// A shard on the emptiest suitable drive. The replica's own node comes first, which keeps nodes and
+    /// racks even.
     fn place_with_space(&self, part: &PlannedPartition<'_>, at: usize) -> Option<ShardAddress> {
         let own = self.node(part.places[at].0);
         let bytes = part.weight.map(|_| part.bytes())?;

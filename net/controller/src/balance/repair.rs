@@ -97,15 +97,16 @@ impl Layout<'_> {
         places
     }
 
-    /// A working drive of the same node for a replica on a dead one, if it has ample space. The racks stay as they are.
+    /// A working drive of the same node for a replica on a dead one, if it has ample space. The racks stay as
+    /// they are.
     fn other_drive(&self, part: &PlannedPartition<'_>, place: ShardAddress) -> Option<ShardAddress> {
         let node = Some(self.node(place.0))
             .filter(|node| self.input.is_eligible(node) && self.input.dead_shards.contains(&place))?;
         self.emptiest_shard(part, node, |to| self.drives.has_spare(part.bytes(), to))
     }
 
-    /// Moves replicas into the preferred racks, as far as they stay spread as widely. An ack needs a majority, so a leader
-    /// alone in its rack would still wait for another one.
+    /// Moves replicas into the preferred racks, as far as they stay spread as widely. An ack needs a
+    /// majority, so a leader alone in its rack would still wait for another one.
     fn favor_leader_racks(&self, part: &PlannedPartition<'_>, places: &mut Places) {
         for at in 0..places.len() {
             let crowd = |node| self.in_same_rack(places, at, self.node(node));

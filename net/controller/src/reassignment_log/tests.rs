@@ -126,16 +126,20 @@ fn each_event_names_the_partition_its_replicas_and_the_initiator() {
     let mut cluster = Cluster::new(4);
     cluster.assign(3..4, [4, 2, 3], Initiator::Drain);
     cluster.finish();
-    // The rollback of a cancelled reassignment is no completion, and a new preferred leader is no reassignment.
+    // The rollback of a cancelled reassignment is no completion, and a new preferred leader is no
+    // reassignment.
     cluster.assign(1..2, [1, 2, 4], Initiator::Balancer);
     cluster.assign(1..2, [1, 2, 3], Initiator::Operator);
     cluster.assign(0..1, [3, 2, 1], Initiator::Balancer);
     cluster.finish();
     let expected = [
         "INFO reassignment started topic=orders partition=3 from=1:0,2:0,3:0 to=4:0,2:0,3:0 initiator=drain",
-        "INFO reassignment completed topic=orders partition=3 from=1:0,2:0,3:0 to=4:0,2:0,3:0 initiator=drain",
-        "INFO reassignment started topic=orders partition=1 from=1:0,2:0,3:0 to=1:0,2:0,4:0 initiator=balancer",
-        "INFO reassignment cancelled topic=orders partition=1 from=1:0,2:0,3:0 to=1:0,2:0,4:0 initiator=operator",
+        "INFO reassignment completed topic=orders partition=3 from=1:0,2:0,3:0 to=4:0,2:0,3:0 \
+         initiator=drain",
+        "INFO reassignment started topic=orders partition=1 from=1:0,2:0,3:0 to=1:0,2:0,4:0 \
+         initiator=balancer",
+        "INFO reassignment cancelled topic=orders partition=1 from=1:0,2:0,3:0 to=1:0,2:0,4:0 \
+         initiator=operator",
     ];
     assert_eq!(cluster.take_lines(), expected);
 }

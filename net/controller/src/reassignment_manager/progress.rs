@@ -90,9 +90,16 @@ pub(super) fn obstacles(
     // A full drive blocks no other reassignment, so it is named only once they are done.
     let is_done = state.steps.is_empty() && reassigning.is_empty();
     let is_active = |id| view.node(id).is_some_and(|node| node.state == NodeState::Active);
-    let full = state.unrelieved.iter().filter(|((id, _), _)| is_done && is_active(*id)).map(|((id, _), drive)| {
-        let directory = &drive.directory;
-        (*id, format!("{directory} on node {id} is still full, and no other drive can take its replicas; add a drive or a node, or shorten retention"))
-    });
+    let full =
+        state.unrelieved.iter().filter(|((id, _), _)| is_done && is_active(*id)).map(|((id, _), drive)| {
+            let directory = &drive.directory;
+            (
+                *id,
+                format!(
+                    "{directory} on node {id} is still full, and no other drive can take its replicas; add a \
+                     drive or a node, or shorten retention"
+                ),
+            )
+        });
     view.nodes().iter().filter_map(|node| Some((node.id, obstacle(node)?))).chain(full).collect()
 }

@@ -17,8 +17,8 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 
-/// Runs `flumen bench` with the global flags. If --server names several nodes, only the first is loaded. Without
-/// --server the benchmark starts its own nodes, whatever the credentials name.
+/// Runs `flumen bench` with the global flags. If --server names several nodes, only the first is loaded.
+/// Without --server the benchmark starts its own nodes, whatever the credentials name.
 pub(crate) fn run(args: &BenchArgs, cli: &Cli) -> ExitCode {
     let mut args = args.clone();
     if let Some(servers) = &cli.node {

@@ -183,7 +183,8 @@ impl CheckResult {
             }
             false => writeln!(
                 text,
-                "\n{}: restore from another copy (docs/operate.md); `flumen repair --help` is the last resort",
+                "\n\
+                 {}: restore from another copy (docs/operate.md); `flumen repair --help` is the last resort",
                 label("CORRUPT", "DAMAGED")
             ),
         };
@@ -308,8 +309,8 @@ struct InDoubtResult {
 impl InDoubtResult {
     fn text(&self) -> String {
         format!(
-            "warning: {}/{}: a transaction of producer {} may have lost its abort marker; consumers now get its {} at {} \
-             as committed; check them, or restore a backup\n",
+            "warning: {}/{}: a transaction of producer {} may have lost its abort marker; consumers now get \
+             its {} at {} as committed; check them, or restore a backup\n",
             self.topic,
             self.partition,
             self.producer_id,

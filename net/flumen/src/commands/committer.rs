@@ -47,7 +47,8 @@ impl OffsetCommitter {
         }
     }
 
-    /// A topic's metadata, once it includes an added partition. Offsets can be committed for all of its partitions afterwards.
+    /// A topic's metadata, once it includes an added partition. Offsets can be committed for all of its
+    /// partitions afterwards.
     pub(crate) fn topic_with(
         &mut self,
         name: &str,

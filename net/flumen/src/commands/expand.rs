@@ -50,8 +50,9 @@ pub(crate) fn run(args: &ConfigArgs, output: OutputFormat) -> Result<()> {
         }
         (_, Some(_)) => "Start the node with these directories, and run `flumen cluster balance`.",
         (_, None) => {
-            "Start the node with these directories; new partitions then use the new shards. To move existing ones too, add \
-            --peer 127.0.0.1:9300, which makes it a cluster of one node, and run `flumen cluster balance`."
+            "Start the node with these directories; new partitions then use the new shards. To move existing \
+             ones too, add --peer 127.0.0.1:9300, which makes it a cluster of one node, and run `flumen \
+             cluster balance`."
         }
     };
     let result =

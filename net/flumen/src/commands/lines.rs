@@ -81,7 +81,8 @@ impl<R: BufRead> Lines<R> {
             _ => return None,
         };
         Some(format!(
-            "note: {} is compressed with {format}, and its bytes are written without decompression: pipe it through {command}",
+            "note: {} is compressed with {format}, and its bytes are written without decompression: pipe it \
+             through {command}",
             self.name
         ))
     }

@@ -82,7 +82,8 @@ impl Input {
     fn warn_of_carriage_return(&mut self, has_one: bool) {
         if has_one {
             let text = format_args!(
-                "contains a carriage return without a line feed, which does not end a record: convert such line ends with tr '\\r' '\\n'"
+                "contains a carriage return without a line feed, which does not end a record: convert such \
+                 line ends with tr '\\r' '\\n'"
             );
             self.warn_once(|warned| &mut warned.carriage_return, text);
         }
@@ -194,7 +195,8 @@ impl LineProducer {
         // The node would reject the whole batch, and not know the line number.
         if self.is_compacted && record.key.is_none() {
             let message = format!(
-                "the record has no key, which the compacted topic {} requires; give it one with --key-separator or --key",
+                "the record has no key, which the compacted topic {} requires; give it one with \
+                 --key-separator or --key",
                 args.topic
             );
             return Err(Error::new(Code::InvalidBatch, message));
@@ -340,7 +342,8 @@ fn check_scheduling(args: &ProduceArgs, topic: &TopicMetadata) -> Result<()> {
         format!("{name} is not a queue, and only queues schedule jobs; remove --delay or --at")
     } else if !is_enabled {
         format!(
-            "{name} does not schedule jobs; run `flumen topic alter {name} --set {QUEUE_SCHEDULE_ENABLE}=true`"
+            "{name} does not schedule jobs; run `flumen topic alter {name} --set \
+             {QUEUE_SCHEDULE_ENABLE}=true`"
         )
     } else {
         if args.at.is_some() && flumen_admin::selectors::is_local_zone_unknown() {

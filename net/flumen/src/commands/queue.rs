@@ -240,7 +240,8 @@ fn purge(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Resu
     let states = node_client.describe_leaders(&topic.partitions)?;
     if states.values().any(|state| state.error.is_some()) {
         let message = format!(
-            "failed to purge {name}: a partition is unavailable, so nothing was deleted; see `flumen cluster status`"
+            "failed to purge {name}: a partition is unavailable, so nothing was deleted; see `flumen cluster \
+             status`"
         );
         return Err(Error::new(Code::NotReady, message));
     }

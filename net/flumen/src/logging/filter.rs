@@ -1,7 +1,9 @@
-//! The `log_level` filter. It has the syntax of `EnvFilter`, and also understands the log targets of release 0.1.0.
+//! The `log_level` filter. It has the syntax of `EnvFilter`, and also understands the log targets of release
+//! 0.1.0.
 //!
-//! A directive that names a released crate or module selects events by their released target, so it selects the same events
-//! wherever their code has moved. Any other directive selects events by their module path, now or in 0.1.1.
+//! A directive that names a released crate or module selects events by their released target, so it selects
+//! the same events wherever their code has moved. Any other directive selects events by their module path,
+//! now or in 0.1.1.
 
 use flumen_config::log_targets::{self, Target};
 use tracing::Metadata;

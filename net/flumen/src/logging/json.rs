@@ -1,4 +1,5 @@
-//! The JSON log format: `tracing_subscriber`'s, except that `target` is an event's target in 0.1.0 and `module` its module in 0.1.1.
+//! The JSON log format: `tracing_subscriber`'s, except that `target` is an event's target in 0.1.0 and
+//! `module` its module in 0.1.1.
 
 use flumen_config::log_targets::Target;
 use std::fmt;

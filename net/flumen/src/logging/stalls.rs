@@ -1,4 +1,5 @@
-//! Notes that say why a subcommand is waiting. The client library logs the cause of a stall, and keeps retrying.
+//! Notes that say why a subcommand is waiting. The client library logs the cause of a stall, and keeps
+//! retrying.
 
 use flumen_cli::print;
 use std::fmt::Debug;

@@ -235,7 +235,8 @@ impl Report {
              \x20 echo hello | flumen{server} produce {topic}\n\
              \x20 flumen{server} status\n\
              Open the web console at http://{http}/\n\
-             You can kill the node (kill -9) and restart it on the same directory: no acknowledged record is lost.\n",
+             You can kill the node (kill -9) and restart it on the same directory: no acknowledged record is \
+             lost.\n",
         );
         if keeps_running {
             text.push_str("The node keeps running until Ctrl-C.\n");

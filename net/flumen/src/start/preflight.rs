@@ -10,8 +10,8 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-/// Checks the data directories after the first, and returns warnings on commas and shared filesystems. The node detects a
-/// missing mount by itself, so a directory that is missing or empty is left to it.
+/// Checks the data directories after the first, and returns warnings on commas and shared filesystems. The
+/// node detects a missing mount by itself, so a directory that is missing or empty is left to it.
 pub(crate) fn prepare_other_drives(config: &Config) -> Result<Vec<String>> {
     let all = config.data.all();
     let mut warnings = Vec::from_iter(all.iter().filter_map(|path| comma_warning(path)));
@@ -66,7 +66,8 @@ pub(super) fn prepare_data_directory(config: &Config, data: &Path, must_exist: b
     let is_public = || fs::metadata(data).is_ok_and(|metadata| metadata.permissions().mode() & 0o001 != 0);
     if config.security.is_some() && is_public() {
         tracing::warn!(data = %data.display(),
-            "the data directory holds password verifiers and is open to all users of this machine; run chmod o-rwx on it");
+            "the data directory holds password verifiers and is open to all users of this machine; run chmod \
+             o-rwx on it");
     }
     let probe = data.join(format!(".flumen-probe-{}", std::process::id()));
     match fs::File::create(&probe).and_then(|_| fs::remove_file(&probe)) {
@@ -78,7 +79,8 @@ pub(super) fn prepare_data_directory(config: &Config, data: &Path, must_exist: b
     }
 }
 
-/// Creates a directory for a node or a backup, unless it exists. One that will hold password verifiers is private.
+/// Creates a directory for a node or a backup, unless it exists. One that will hold password verifiers is
+/// private.
 pub(crate) fn create_directory(path: &Path, is_private: bool) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;

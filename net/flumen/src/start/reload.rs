@@ -19,7 +19,10 @@ pub(super) fn reload(node: &RunningNode, args: &ConfigArgs, started: &Config) {
     let mut settings = node.initial_settings.clone();
     let ignored = started.reload(&new, &mut settings);
     node.handle.configure(settings);
-    tracing::info!(file = %file.display(), "reloaded the configuration; flags and `flumen config set` override it");
+    tracing::info!(
+        file = %file.display(),
+        "reloaded the configuration; flags and `flumen config set` override it"
+    );
     if !ignored.is_empty() {
         tracing::warn!(keys = ignored.join(", "), "these changed settings apply only after a restart");
     }

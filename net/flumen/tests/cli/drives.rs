@@ -13,7 +13,17 @@ fn a_drive_is_added_and_every_tool_knows_it() {
         command.args(["--data", other]);
         Node::try_run(command, first.as_ref())
     };
-    std::fs::write(&file, format!("\u{feff}data = [\r\n  '{first}',\r\n  '{second}',\r\n]\r\n[limits]\r\ndisk_reserve_bytes = 0\r\ndisk_refuse_bytes = '16MiB'")).unwrap();
+    std::fs::write(
+        &file,
+        format!(
+            "\u{feff}data = [\r\n  '{first}',\r\n  '{second}',\r\n\
+             ]\r\n\
+             [limits]\r\n\
+             disk_reserve_bytes = 0\r\n\
+             disk_refuse_bytes = '16MiB'"
+        ),
+    )
+    .unwrap();
     let node = Node::start(first.as_ref());
     assert_output(&flumen(&["expand", "--config", &file]), 75, "stop it first");
     node.terminate();

@@ -1,6 +1,6 @@
-//! Tests of data directories that earlier versions wrote (kept and described in `net/node-tests/tests/golden`),
-//! opened by the real binary. The `check` result and every record must match the directory's listing, and the
-//! node must accept new records.
+//! Tests of data directories that earlier versions wrote (kept and described in
+//! `net/node-tests/tests/golden`), opened by the real binary. The `check` result and every record must match
+//! the directory's listing, and the node must accept new records.
 
 #[path = "../../../node-tests/tests/node/common/packed_files.rs"]
 mod packed_files;

@@ -235,8 +235,8 @@ fn report(victim: &Victim<'_>, ledger: &Ledger, operator: &Operator, rounds: u64
     let commits = count(&ledger.commits);
     let done = &operator.done;
     eprintln!(
-        "{}: {rounds} rounds, {} kills, {records} records of {} MiB, {commits} commits, {done:?}, journal files \
-         begun: {uses:?}",
+        "{}: {rounds} rounds, {} kills, {records} records of {} MiB, {commits} commits, {done:?}, journal \
+         files begun: {uses:?}",
         victim.backend,
         victim.kills,
         bytes >> 20,

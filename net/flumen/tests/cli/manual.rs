@@ -1,5 +1,5 @@
-//! Tests of the manual: its examples run as written, and the links, subcommands, flags, files and messages that
-//! it names exist.
+//! Tests of the manual: its examples run as written, and the links, subcommands, flags, files and messages
+//! that it names exist.
 
 #[path = "../../../client/examples/hello.rs"]
 mod hello;

@@ -18,7 +18,8 @@ fn queue_with(jobs: &str) -> (tempfile::TempDir, Node) {
 
 /// Its first job runs in a grandchild until the file `go` exists. Each job that ends adds a line to `ended`.
 fn slow_worker(node: &Node, files: &Path) -> ChildGuard {
-    let command = "job=$(cat); (if mkdir started; then until [ -e go ]; do sleep 0.05; done; fi; echo $job >> ended) 2>&-; :";
+    let command = "job=$(cat); (if mkdir started; then until [ -e go ]; do sleep 0.05; done; fi; echo $job \
+        >> ended) 2>&-; :";
     let worker = node.command(&["queue", "consume", "q", "--exec", command]).current_dir(files).spawn();
     let worker = ChildGuard(worker.unwrap());
     until("a job has started", || files.join("started").exists());
@@ -68,7 +69,8 @@ fn a_killed_worker_takes_its_command_with_it() {
 fn a_killed_worker_that_leads_its_process_group_takes_its_command_with_it() {
     let (_directory, node) = queue_with("17:new\n");
     node.ok(&words("topic alter q --set queue.deliveries.max=255"));
-    // The kernel's hangup races with the watchdog, and `timeout` moves to a process group that it does not reach.
+    // The kernel's hangup races with the watchdog, and `timeout` moves to a process group that it does not
+    // reach.
     let job = "timeout 600 sh -c 'echo $$ > pid.new; mv pid.new pid; exec sleep 600'";
     let orphaned = format!("({job} &); sleep 600");
     for command in std::iter::repeat_n(&format!("{job}; :"), 10).chain([&orphaned]) {

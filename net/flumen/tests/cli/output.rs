@@ -1,5 +1,5 @@
-//! Tests that each command's `--json` output has exactly the keys in `docs/json.md`, plus their released names
-//! from `docs/changes.md`.
+//! Tests that each command's `--json` output has exactly the keys in `docs/json.md`, plus their released
+//! names from `docs/changes.md`.
 
 use crate::common::security::SecuredNode;
 use crate::common::{FLUMEN, Node, flumen, output_text};

@@ -221,7 +221,8 @@ fn redrive_restores_each_job_once_and_keeps_dead_letters_that_the_queue_refuses(
     assert_eq!(count(&node, "ready"), 0);
 }
 
-/// Forwards connections to a node, and cuts the one that carries the first trim request before the node receives it.
+/// Forwards connections to a node, and cuts the one that carries the first trim request before the node
+/// receives it.
 fn proxy_that_cuts_a_trim(node: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

@@ -1,4 +1,5 @@
-//! Tests of subcommands that wait for a node or a majority: they say why on standard error, once, and continue afterwards.
+//! Tests of subcommands that wait for a node or a majority: they say why on standard error, once, and
+//! continue afterwards.
 
 use crate::common::cluster::Cluster;
 use crate::common::{ChildGuard, Node, collect, start_command, until};

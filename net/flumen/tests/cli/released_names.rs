@@ -1,4 +1,5 @@
-//! Tests that the wording of release 0.1.0 still reaches pipes and the JSON log, while a terminal shows the documented terms.
+//! Tests that the wording of release 0.1.0 still reaches pipes and the JSON log, while a terminal shows the
+//! documented terms.
 
 use crate::common::{FLUMEN, Node, feed, node, output_text};
 use serde_json::Value;

@@ -1,4 +1,5 @@
-//! Tests of compacted topics as an operator sees them: `flumen topic`, `flumen produce`, and the data directory.
+//! Tests of compacted topics as an operator sees them: `flumen topic`, `flumen produce`, and the data
+//! directory.
 
 use crate::common::cluster::Cluster;
 use crate::common::security::SecuredNode;

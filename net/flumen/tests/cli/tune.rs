@@ -1,5 +1,5 @@
-//! Tests of `flumen tune`. The one on the real kernel has a root directory that links only to a loop device and a network
-//! namespace of its own. Without the privileges for those it is skipped.
+//! Tests of `flumen tune`. The one on the real kernel has a root directory that links only to a loop device
+//! and a network namespace of its own. Without the privileges for those it is skipped.
 
 use crate::common::skip::skip;
 use crate::common::{FLUMEN, assert_output, flumen, output_text};

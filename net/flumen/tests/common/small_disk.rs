@@ -25,7 +25,8 @@ const MOUNT_METHODS: [MountMethod; 3] = [
     MountMethod {
         what: "ext4 on a loop device",
         namespace: &["--mount"],
-        mount: "truncate -s ${MIB}M \"$IMAGE\" && mkfs.ext4 -q -m 0 \"$IMAGE\" && mount -o loop \"$IMAGE\" \"$DISK\"",
+        mount: "truncate -s ${MIB}M \"$IMAGE\" && mkfs.ext4 -q -m 0 \"$IMAGE\" && mount -o loop \"$IMAGE\" \
+            \"$DISK\"",
     },
     MountMethod {
         what: "tmpfs",
@@ -60,13 +61,15 @@ impl MountMethod {
     }
 }
 
-/// The full name of the test function in which a closure is written: `space::a_test` for `cli::space::a_test::{{closure}}`.
+/// The full name of the test function in which a closure is written: `space::a_test` for
+/// `cli::space::a_test::{{closure}}`.
 fn test_of<F>(_closure: &F) -> &'static str {
     let (_crate, path) = std::any::type_name::<F>().split_once("::").unwrap();
     path.trim_end_matches("::{{closure}}")
 }
 
-/// Runs `body` on a filesystem of `mib` MiB. A test may call this only once, with a closure written in the test function.
+/// Runs `body` on a filesystem of `mib` MiB. A test may call this only once, with a closure written in the
+/// test function.
 pub fn on_small_disk(mib: u32, body: impl FnOnce(&Path)) {
     let name = test_of(&body);
     if let Some(disk) = std::env::var_os(MOUNTED_AT) {

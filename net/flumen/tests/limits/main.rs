@@ -1,8 +1,8 @@
 //! Tests of a real node at its limits: ten thousand partitions on a core, ten thousand connections, and a
 //! clear error for one more.
 //!
-//! This is a separate test binary because it raises the process's open file limit and uses ten thousand descriptors and
-//! ports, which would starve other tests.
+//! This is a separate test binary because it raises the process's open file limit and uses ten thousand
+//! descriptors and ports, which would starve other tests.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stderr)]
 
 #[path = "../common/mod.rs"]

@@ -1,4 +1,5 @@
-//! The data of each console page, with the right that it needs. Only the console's own scripts use these responses.
+//! The data of each console page, with the right that it needs. Only the console's own scripts use these
+//! responses.
 
 use super::viewer::Viewer;
 use super::{Console, inventory, records};
@@ -142,7 +143,8 @@ impl Api<'_> {
         self.console.pool.with(self.probe, |client| Ok(json!(mirrors::call(client, operation)?.mirrors)))
     }
 
-    /// Unlike [`NodeClient::topic`], it does not suggest other names, which the viewer may have no right to see.
+    /// Unlike [`NodeClient::topic`], it does not suggest other names, which the viewer may have no right to
+    /// see.
     fn with_topic<T>(
         &self,
         name: &str,
@@ -196,7 +198,8 @@ impl Api<'_> {
         })
     }
 
-    /// The groups that read a topic; `None` while they are unknown. The topic's page does not wait for a coordinator.
+    /// The groups that read a topic; `None` while they are unknown. The topic's page does not wait for a
+    /// coordinator.
     fn groups_of(&self, topic: &str) -> Option<Value> {
         let state = self.console.groups.current()?;
         let groups = state

@@ -1,4 +1,5 @@
-//! The console's connections to its own node. They are reused, because each login is written to the audit log.
+//! The console's connections to its own node. They are reused, because each login is written to the audit
+//! log.
 
 use crate::probe::Probe;
 use flumen_admin::node_client::NodeClient;

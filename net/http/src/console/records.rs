@@ -1,5 +1,5 @@
-//! A page of a topic's records, before or after a position, optionally those that match a search. Only committed records
-//! are read, and no offset is committed.
+//! A page of a topic's records, before or after a position, optionally those that match a search. Only
+//! committed records are read, and no offset is committed.
 
 mod row;
 mod scan;
@@ -67,7 +67,8 @@ fn invalid(message: &str) -> Error {
     Error::new(Code::InvalidRequest, message)
 }
 
-/// A field without surrounding spaces, and without the thousands separators with which the console prints numbers.
+/// A field without surrounding spaces, and without the thousands separators with which the console prints
+/// numbers.
 fn plain_number(field: &str) -> String {
     let (field, digits) = (field.trim(), field.trim().replace(',', ""));
     if digits.parse().is_ok_and(|number| display::count(number) == field) { digits } else { field.to_owned() }
@@ -98,7 +99,11 @@ impl Query {
             return Ok(vec![(number, NodeClient::partition(topic, PartitionNumber(number))?)]);
         }
         if topic.partitions.len() > PARTITIONS_MAX {
-            notes.push(format!("Only the first {PARTITIONS_MAX} of {} partitions are read; enter a partition to see another.", topic.partitions.len()));
+            notes.push(format!(
+                "Only the first {PARTITIONS_MAX} of {} partitions are read; enter a partition to see \
+                 another.",
+                topic.partitions.len()
+            ));
         }
         Ok((0..).zip(&topic.partitions).take(PARTITIONS_MAX).collect())
     }

@@ -1,5 +1,6 @@
 //! The threads that sample the cluster for the console. Pages are served from their latest results, so
-//! neither a dead node nor many browsers slow anything down. Groups have their own thread, since they wait for a coordinator.
+//! neither a dead node nor many browsers slow anything down. Groups have their own thread, since they wait
+//! for a coordinator.
 
 use super::pool::Pool;
 use crate::probe::Probe;
@@ -19,8 +20,8 @@ use std::time::{Duration, Instant};
 /// The length of the plots, and the time for which sampling continues without a visitor.
 const HISTORY: Duration = Duration::from_secs(15 * 60);
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Without a visitor, a thread pauses this many times as long as its sample took, so that it overlaps too few acks to move
-/// their p99. The pause stays within these bounds.
+/// Without a visitor, a thread pauses this many times as long as its sample took, so that it overlaps too few
+/// acks to move their p99. The pause stays within these bounds.
 const UNWATCHED_PAUSE_FACTOR: u32 = 200;
 const UNWATCHED_INTERVAL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 /// The time between the first two samples, which the first page waits for.

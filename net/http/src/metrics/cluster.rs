@@ -1,4 +1,5 @@
-//! Cluster metrics: leaderships, replica lag, clock skew. Of these, a standalone node has only its failed drives.
+//! Cluster metrics: leaderships, replica lag, clock skew. Of these, a standalone node has only its failed
+//! drives.
 
 use super::{Family, Labels, Value};
 use flumen_engine::ReplicaLag;

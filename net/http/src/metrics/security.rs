@@ -1,5 +1,5 @@
-//! Security metrics: certificates, the mode, and the counters of logins, denials and throttling. A node without
-//! security has none of them.
+//! Security metrics: certificates, the mode, and the counters of logins, denials and throttling. A node
+//! without security has none of them.
 
 use super::{Family, Labels, Value};
 use flumen_access::{Counter, Counters};

@@ -1,4 +1,5 @@
-//! The metrics by topic and queue. They have no shard or partition label, so that their number depends only on the topics.
+//! The metrics by topic and queue. They have no shard or partition label, so that their number depends only
+//! on the topics.
 
 use super::{Family, Labels, Lag, Value, shards};
 use flumen_engine::activity::TopicActivity;

@@ -47,8 +47,8 @@ impl<B: IoBackend> RequestContext<B> {
         self.authorize_topic(api, topic).map_err(|error| error.code.kafka())
     }
 
-    /// Whether the client has the right on the cluster that replaces those on topics or groups. A failure is not
-    /// audited, since most clients use the other rights.
+    /// Whether the client has the right on the cluster that replaces those on topics or groups. A failure is
+    /// not audited, since most clients use the other rights.
     pub(super) fn has_cluster_right(&self, api: Api) -> bool {
         self.access.is_granted(required(api.rule().on_cluster()), Resource::Cluster)
     }
@@ -119,8 +119,8 @@ impl<B: IoBackend> RequestContext<B> {
         self.authorize_dead_letters(topic, settings)
     }
 
-    /// Authorizes a topic's new settings. The node writes a queue's dead-letter records with its own rights, so a
-    /// client that makes a topic a queue must be allowed to write there.
+    /// Authorizes a topic's new settings. The node writes a queue's dead-letter records with its own rights,
+    /// so a client that makes a topic a queue must be allowed to write there.
     pub(super) fn authorize_dead_letters(&self, topic: &str, settings: &TopicSettings) -> Result<()> {
         if !self.access.is_enabled() || !settings.over(self.shard().topic_defaults()).is_queue() {
             return Ok(());

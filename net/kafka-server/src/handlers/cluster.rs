@@ -28,8 +28,8 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 /// The client expected a controller at this address, but it is a broker.
 const MISMATCHED_ENDPOINT_TYPE: i16 = 114;
-/// The features and levels that advertise server-side assignment (KIP-848), share groups (KIP-932), and an epoch bump
-/// with each transaction (KIP-890).
+/// The features and levels that advertise server-side assignment (KIP-848), share groups (KIP-932), and an
+/// epoch bump with each transaction (KIP-890).
 const FEATURES: [(&str, i16); 3] = [("group.version", 1), ("share.version", 1), ("transaction.version", 2)];
 /// Raised with each change of [`FEATURES`]: during an upgrade, clients take the list with the highest epoch.
 const FEATURES_EPOCH: i64 = 1;
@@ -195,8 +195,8 @@ pub(super) async fn find_coordinator<B: IoBackend>(
     coordinators.finish(|coordinators| FindCoordinatorResponse::default().with_coordinators(coordinators))
 }
 
-/// A node without security omits the user APIs, so that clients reject such calls themselves: librdkafka crashes on a
-/// top-level error in a DescribeUserScramCredentials response.
+/// A node without security omits the user APIs, so that clients reject such calls themselves: librdkafka
+/// crashes on a top-level error in a DescribeUserScramCredentials response.
 fn supported_apis(has_security: bool) -> Vec<ApiVersion> {
     let row = |row: &flumen_kafka::ApiRow| {
         ApiVersion::default()

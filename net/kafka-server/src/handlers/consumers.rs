@@ -83,7 +83,8 @@ pub(super) async fn consumer_heartbeat<B: IoBackend>(
         .with_assignment(assignment)
 }
 
-/// With security, the coordinator needs the principal: a pattern finds only topics that the member may describe.
+/// With security, the coordinator needs the principal: a pattern finds only topics that the member may
+/// describe.
 async fn send_heartbeat<B: IoBackend>(
     context: &RequestContext<B>,
     heartbeat: groups::ConsumerHeartbeat,

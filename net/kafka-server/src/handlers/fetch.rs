@@ -86,8 +86,8 @@ pub(crate) async fn fetch<B: IoBackend>(
     Ok(response)
 }
 
-/// Creates, advances or closes the connection's fetch session. Without memory for one, the client continues with full
-/// fetches.
+/// Creates, advances or closes the connection's fetch session. Without memory for one, the client continues
+/// with full fetches.
 fn enter_session<B: IoBackend>(
     context: &RequestContext<B>,
     session: &mut FetchSession,
@@ -242,8 +242,8 @@ fn partition_response<B: IoBackend>(
     }
 }
 
-/// Trims results in fetch order to the response's limit. Each shard may have returned one batch beyond its share. The
-/// first always fits (KIP-74), and the client fetches dropped records again.
+/// Trims results in fetch order to the response's limit. Each shard may have returned one batch beyond its
+/// share. The first always fits (KIP-74), and the client fetches dropped records again.
 fn fit(fetched: &mut [PartitionResponse], bytes_max: usize) {
     let mut taken = 0;
     for part in fetched {

@@ -43,8 +43,8 @@ pub(super) fn shared(text: &Option<Box<str>>) -> Option<StrBytes> {
     text.as_ref().map(|text| self::text(&**text))
 }
 
-/// Sends a member's request to the coordinator. A rebalance may hold it for minutes, so the right on the group
-/// is checked before and after.
+/// Sends a member's request to the coordinator. A rebalance may hold it for minutes, so the right on the
+/// group is checked before and after.
 async fn call_as_member<B: IoBackend, Q: GroupRequest>(
     context: &RequestContext<B>,
     api: Api,

@@ -39,7 +39,8 @@ type ProduceResults = Vec<(TopicRef, Vec<ProducePartitionResult>)>;
 #[derive(Default)]
 pub(crate) struct ProduceState {
     topics: Vec<ProduceTopic>,
-    /// Until a routed batch has its result, an error here is why the coordinator has not confirmed its transaction.
+    /// Until a routed batch has its result, an error here is why the coordinator has not confirmed its
+    /// transaction.
     results: ProduceResults,
     /// Ordered by shard, and then as in the request.
     routes: Vec<Route>,
@@ -212,8 +213,8 @@ async fn prepare<B: IoBackend>(
     })
 }
 
-/// The leader refuses these records too, but its error cannot name them. A batch with another fault is left to the leader, so
-/// that corruption in transit stays a checksum error.
+/// The leader refuses these records too, but its error cannot name them. A batch with another fault is left
+/// to the leader, so that corruption in transit stays a checksum error.
 fn uncompressed_keyless(records: &[u8]) -> KeylessRecords {
     let keyless = BatchView::parse(records).map(|batch| KeylessRecords::of_uncompressed(&batch)).ok();
     keyless

@@ -1,4 +1,5 @@
-//! DescribeQuorum: the state of the metadata Raft group, as each node reports it now. Offsets are indexes of the Raft log.
+//! DescribeQuorum: the state of the metadata Raft group, as each node reports it now. Offsets are indexes of
+//! the Raft log.
 
 use crate::context::RequestContext;
 use crate::handlers::{signed, text};

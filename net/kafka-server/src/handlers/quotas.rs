@@ -102,7 +102,8 @@ pub(super) async fn alter_quotas<B: IoBackend>(
     entries.finish(|entries| AlterClientQuotasResponse::default().with_entries(entries))
 }
 
-/// Kafka has no error code for disabled quotas. Clients raise this one themselves when a broker lacks the API.
+/// Kafka has no error code for disabled quotas. Clients raise this one themselves when a broker lacks the
+/// API.
 fn authorize_quota_admin<B: IoBackend>(context: &RequestContext<B>, header: Header) -> Result<()> {
     match context.access.is_enabled() {
         true => context.authorize_cluster(header.api),
@@ -174,7 +175,8 @@ fn entity_of(components: &[EntityData]) -> Result<QuotaEntity> {
     Ok(entity)
 }
 
-/// The rates to set or remove. As in Kafka, removing a quota that is not set is no error, whatever its key is.
+/// The rates to set or remove. As in Kafka, removing a quota that is not set is no error, whatever its key
+/// is.
 fn rates_of(operations: &[OpData]) -> Result<Vec<(QuotaKind, Option<u64>)>> {
     let mut rates = BTreeMap::new();
     for OpData { key, value, remove, .. } in operations {

@@ -116,7 +116,8 @@ async fn in_session<B: IoBackend>(
     Ok(reply)
 }
 
-/// Checks the right on the group. Without it the member's session ends, so that other members get its records.
+/// Checks the right on the group. Without it the member's session ends, so that other members get its
+/// records.
 async fn authorize_share_session<B: IoBackend>(
     context: &RequestContext<B>,
     sessions: &Sessions<B>,

@@ -182,7 +182,8 @@ async fn delete_by_name<B: IoBackend>(context: &RequestContext<B>, name: TopicNa
     let id = context.view().topic(name.as_str()).map_or(no_id, |topic| topic.id);
     if !context.has_cluster_right(Api::DeleteTopics) {
         let authorized = context.authorize_topic(Api::DeleteTopics, &name);
-        // As in Kafka, deleting by name reveals whether the topic exists, and so needs the right to describe it.
+        // As in Kafka, deleting by name reveals whether the topic exists, and so needs the right to describe
+        // it.
         let described = authorized.clone().and_then(|()| context.authorize_topic(Api::Metadata, &name));
         if authorized.is_err() && id == no_id && context.may_describe_topic(&name) {
             return deletion(Some(name), no_id, refused(UNKNOWN));

@@ -1,5 +1,5 @@
-//! The requests of idempotent and transactional producers, apart from Produce. Any node accepts them, and passes
-//! them to the coordinator. Nothing is tied to a connection, so another process may end a transaction.
+//! The requests of idempotent and transactional producers, apart from Produce. Any node accepts them, and
+//! passes them to the coordinator. Nothing is tied to a connection, so another process may end a transaction.
 
 use super::offset_commit::entry;
 use super::partition;
@@ -272,7 +272,8 @@ fn coordinator_code(Header { api, version, .. }: Header, error: &Error) -> i16 {
         | (Code::ProducerFenced, Api::AddPartitionsToTxn | Api::AddOffsetsToTxn | Api::EndTxn, 2..) => {
             codes::PRODUCER_FENCED
         }
-        // Some node does not support transactions yet. As with release 0.1.0, every client then fails at once.
+        // Some node does not support transactions yet. As with release 0.1.0, every client then fails at
+        // once.
         (Code::Unsupported, ..) => codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
         // Unlike an idempotent producer, a transactional one must find its coordinator again.
         (_, Api::InitProducerId, _) => kafka_code(Api::EndTxn, error),

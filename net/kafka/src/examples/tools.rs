@@ -1,4 +1,5 @@
-//! Example requests of the APIs that administration tools probe: ACLs, quotas, the quorum and configuration resources.
+//! Example requests of the APIs that administration tools probe: ACLs, quotas, the quorum and configuration
+//! resources.
 
 use super::{body, text, topic};
 use crate::messages::*;

@@ -6,19 +6,20 @@ use flumen_model::Result;
 use flumen_model::security::{Acl, Operation, PatternType, Permission, ResourceType};
 use uuid::Uuid;
 
-/// A key that Flumen describes only if it is requested alone. Its first entry is the id of the topic that this one was
-/// mirrored from, a space, and the time of the promotion in ms. After the promotion, one entry for each partition follows,
-/// with the offset at which the copy ended.
+/// A key that Flumen describes only if it is requested alone. Its first entry is the id of the topic that
+/// this one was mirrored from, a space, and the time of the promotion in ms. After the promotion, one entry
+/// for each partition follows, with the offset at which the copy ended.
 pub const MIRROR_ORIGIN: &str = "flumen.mirror.origin";
 
-/// The prefix of a key of the brokers that Flumen describes only if it is requested alone, and only to a super user over
-/// TLS. The version of the security tables that the client knows follows it. The first entry is the current version, a
-/// space, and the number of further entries. If the version is higher, those are the users and quotas.
+/// The prefix of a key of the brokers that Flumen describes only if it is requested alone, and only to a
+/// super user over TLS. The version of the security tables that the client knows follows it. The first entry
+/// is the current version, a space, and the number of further entries. If the version is higher, those are
+/// the users and quotas.
 pub const MIRROR_USERS: &str = "flumen.mirror.users.after.";
 
-/// The prefix of a key of a queue that Flumen describes only if it is requested alone. The topic's id, a partition's number
-/// and an offset follow it, separated by dots.
-/// The value has the partition's last ranges of finished jobs that begin below that offset.
+/// The prefix of a key of a queue that Flumen describes only if it is requested alone. The topic's id, a
+/// partition's number and an offset follow it, separated by dots. The value has the partition's last ranges
+/// of finished jobs that begin below that offset.
 pub const MIRROR_FINISHED: &str = "flumen.mirror.finished.";
 
 const DEFAULT_CONFIG_SOURCE: i8 = 5;
@@ -135,7 +136,8 @@ pub enum ResourceKind {
     Group = 32,
 }
 
-/// Requests the effective settings of some resources, or one key of each. The response has each name with its settings.
+/// Requests the effective settings of some resources, or one key of each. The response has each name with its
+/// settings.
 pub struct DescribeConfigs<'a>(pub ResourceKind, pub &'a [&'a str], pub Option<&'a str>);
 
 /// The error code and the settings of one resource.
@@ -183,7 +185,8 @@ impl SourceRequest for DescribeConfigs<'_> {
     }
 }
 
-/// Requests the bytes of each partition on a broker, by topic. The response is empty without Describe on the cluster.
+/// Requests the bytes of each partition on a broker, by topic. The response is empty without Describe on the
+/// cluster.
 pub struct DescribeLogDirs;
 
 impl SourceRequest for DescribeLogDirs {

@@ -84,7 +84,8 @@ pub struct GroupOffset {
 /// The first version of OffsetFetch that takes several groups (KIP-709).
 pub const OFFSET_FETCH_MANY: i16 = 8;
 
-/// Requests all committed offsets of groups. The response has their names, except before [`OFFSET_FETCH_MANY`].
+/// Requests all committed offsets of groups. The response has their names, except before
+/// [`OFFSET_FETCH_MANY`].
 pub struct OffsetFetch<'a> {
     /// The groups; exactly one before [`OFFSET_FETCH_MANY`].
     pub groups: &'a [&'a str],
@@ -154,7 +155,8 @@ impl SourceRequest for ShareOffsets<'_> {
     }
 }
 
-/// Requests the names that have group settings (KIP-1142). The response is empty without DescribeConfigs on the cluster.
+/// Requests the names that have group settings (KIP-1142). The response is empty without DescribeConfigs on
+/// the cluster.
 pub struct ListConfiguredGroups;
 
 impl SourceRequest for ListConfiguredGroups {

@@ -37,8 +37,8 @@ impl SourceRequest for SaslHandshake {
     }
 }
 
-/// One step of a login. The response has an error code, its message, the server's step, and the session's lifetime in ms
-/// or 0 (KIP-368).
+/// One step of a login. The response has an error code, its message, the server's step, and the session's
+/// lifetime in ms or 0 (KIP-368).
 pub struct SaslAuthenticate(pub Vec<u8>);
 
 impl SourceRequest for SaslAuthenticate {

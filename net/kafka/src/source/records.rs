@@ -93,7 +93,8 @@ impl SourceRequest for Fetch<'_> {
             };
             out.list(all, |out, one| {
                 out.i32(one.partition).i32(one.leader_epoch).i64(one.offset);
-                // last_fetched_epoch and log_start_offset are for followers. Only the whole response has a size limit.
+                // last_fetched_epoch and log_start_offset are for followers. Only the whole response has a
+                // size limit.
                 if version >= 12 {
                     out.i32(-1);
                 }
@@ -193,7 +194,8 @@ impl SourceRequest for ListOffsets<'_> {
     }
 }
 
-/// Requests where a leader epoch ends (KIP-320). The response is an error code, the latest epoch up to that one, and its end.
+/// Requests where a leader epoch ends (KIP-320). The response is an error code, the latest epoch up to that
+/// one, and its end.
 pub struct EpochEnd<'a> {
     /// The partition and its current leader epoch. The offset is not sent.
     pub position: FetchPosition<'a>,

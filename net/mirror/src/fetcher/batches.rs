@@ -40,7 +40,8 @@ impl AbortedProducers {
 pub(crate) fn next_batch(records: &[u8]) -> Result<Option<BatchView<'_>>> {
     if let Some(format @ ..BATCH_MAGIC) = records.get(MAGIC_POSITION).copied() {
         let message = format!(
-            "the source has records in message format {format}; let its retention delete them, or use MirrorMaker 2"
+            "the source has records in message format {format}; let its retention delete them, or use \
+             MirrorMaker 2"
         );
         return Err(Error::new(Code::InvalidBatch, message));
     }

@@ -1,4 +1,5 @@
-//! The fetch loop for one broker of a source. It requests the next records while the last ones are being written.
+//! The fetch loop for one broker of a source. It requests the next records while the last ones are being
+//! written.
 
 use super::copy::PartitionCopy;
 use super::progress::{EpochEnd, RequestTime, Route, TombstoneRetention};
@@ -18,7 +19,8 @@ use uuid::Uuid;
 
 const FETCH_BYTES: usize = 4 << 20;
 const THROTTLE_MS_MAX: i32 = 30_000;
-/// The shortest time from one fetch to the next, unless the first was large. It saves both clusters tiny requests.
+/// The shortest time from one fetch to the next, unless the first was large. It saves both clusters tiny
+/// requests.
 const FETCH_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a partition whose followers do not respond may delay the others.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -79,7 +79,12 @@ impl<B: IoBackend> PartitionCopy<B> {
 
     pub(super) fn fail(&self, error: Error) {
         if self.progress.borrow_mut().fail(error.clone(), self.context.now()) && self.pacer.may_log() {
-            tracing::warn!(topic = self.topic, partition = self.number(), error = ?error.message, "a mirrored partition has stopped; `flumen mirror status` shows all");
+            tracing::warn!(
+                topic = self.topic,
+                partition = self.number(),
+                error = ?error.message,
+                "a mirrored partition has stopped; `flumen mirror status` shows all"
+            );
         }
     }
 
@@ -177,7 +182,8 @@ impl<B: IoBackend> PartitionCopy<B> {
         let mut last_time = requested.wall;
         let mirrors = &self.context.shard.jobs().mirrors;
         let mut reached = if start == source_end { start } else { end };
-        // A response is one snapshot of the source, so only records of earlier responses can miss their tombstones.
+        // A response is one snapshot of the source, so only records of earlier responses can miss their
+        // tombstones.
         let has_earlier_records = end > self.partition.log_start();
         while let Some(batch) = next_batch(&records).map_err(at_end)? {
             let offsets = batch.base_offset()..batch.next_offset();
@@ -230,7 +236,8 @@ impl<B: IoBackend> PartitionCopy<B> {
         self.confirm(requested)
     }
 
-    /// Takes the bounds and the first batch of a response. Returns whether the source is known to have the copy's history.
+    /// Takes the bounds and the first batch of a response. Returns whether the source is known to have the
+    /// copy's history.
     fn continues_source(
         &self,
         log: Range<Offset>,
@@ -280,7 +287,8 @@ impl<B: IoBackend> PartitionCopy<B> {
         let start = progress.source_start;
         let generation = self.link.borrow().generation;
         let is_overtaken = start.min(next) > end;
-        // A copy that began at offset 0 has missed the records below the source's log start, even if it is empty.
+        // A copy that began at offset 0 has missed the records below the source's log start, even if it is
+        // empty.
         let has_missed =
             is_overtaken && !progress.may_skip && state.is_some_and(|state| state.log_start == Offset(0));
         self.with_log(|log| {
@@ -304,7 +312,8 @@ impl<B: IoBackend> PartitionCopy<B> {
                 return Ok(());
             }
             log.release_committed()?;
-            // The markers of the open transactions may be among the deleted records, and new ones must fit the gap.
+            // The markers of the open transactions may be among the deleted records, and new ones must fit
+            // the gap.
             if progress.may_skip && end.plus(log.open_transactions() as u64) <= start.min(next) {
                 return log.abort_open(requested.wall);
             }
@@ -330,7 +339,8 @@ impl<B: IoBackend> PartitionCopy<B> {
         self.link.borrow().source_settings.compaction()?.delete_retention_ms
     }
 
-    /// Whether compaction may have removed offsets between the log end and `next`. The known cleanup policy can be outdated.
+    /// Whether compaction may have removed offsets between the log end and `next`. The known cleanup policy
+    /// can be outdated.
     fn is_compacted_before(&self, next: Offset) -> bool {
         let end = self.partition.log_end();
         next > end
@@ -354,7 +364,8 @@ impl<B: IoBackend> PartitionCopy<B> {
         let lag_ms = self.context.wall().0.saturating_sub(progress.stable.at.0).max(0) as u64;
         if lag_ms > kept_ms && !progress.may_skip {
             return Err(self.lost(&format!(
-                "the copy is behind by more than the source's delete.retention.ms of {kept_ms}, so it may miss tombstones, and keep deleted keys"
+                "the copy is behind by more than the source's delete.retention.ms of {kept_ms}, so it may \
+                 miss tombstones, and keep deleted keys"
             )));
         }
         Ok(true)

@@ -1,5 +1,5 @@
-//! The pace of a shard's mirrors. While the node has producers, they write in small slices and copy their backlog at a
-//! limited rate. They always keep up with what the source adds.
+//! The pace of a shard's mirrors. While the node has producers, they write in small slices and copy their
+//! backlog at a limited rate. They always keep up with what the source adds.
 
 use crate::Context;
 use flumen_io::IoBackend;

@@ -66,7 +66,8 @@ impl CatchUp {
     }
 }
 
-/// The source's `delete.retention.ms`. It can change during an outage, so the first gap after each one reads it again.
+/// The source's `delete.retention.ms`. It can change during an outage, so the first gap after each one reads
+/// it again.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum TombstoneRetention {
     #[default]
@@ -150,8 +151,8 @@ impl Progress {
         self.retry_at = Mono::default();
     }
 
-    /// Compares the last copied batch with the first one that the source returns from its offset. An error says how they
-    /// differ. The copy stays unverified if that needs another request.
+    /// Compares the last copied batch with the first one that the source returns from its offset. An error
+    /// says how they differ. The copy stays unverified if that needs another request.
     pub(super) fn verify(
         &mut self,
         state: MirroredState,

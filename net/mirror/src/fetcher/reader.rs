@@ -1,4 +1,5 @@
-//! A shard's reader of one source. It finds the source's leader of each partition, and runs a fetch loop per broker.
+//! A shard's reader of one source. It finds the source's leader of each partition, and runs a fetch loop per
+//! broker.
 
 use super::broker::BrokerFetcher;
 use super::copy::PartitionCopy;
@@ -18,7 +19,8 @@ use std::time::Duration;
 /// The pause between two requests for metadata.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(250);
 
-/// A former leader that is cut off from its cluster keeps responding, so all partitions are looked up again this often.
+/// A former leader that is cut off from its cluster keeps responding, so all partitions are looked up again
+/// this often.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct SourceReader<B: IoBackend> {

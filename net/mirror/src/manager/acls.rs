@@ -165,7 +165,8 @@ pub(super) fn check_security<B: IoBackend>(context: &Context<B>) -> Result<()> {
 pub(super) fn describe(acl: &Acl) -> String {
     let Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
     format!(
-        "{permission} {principal:.250} from {host:.50}: {operation} on {pattern_type} {resource_type} {resource_name:.250}"
+        "{permission} {principal:.250} from {host:.50}: {operation} on {pattern_type} {resource_type} \
+         {resource_name:.250}"
     )
 }
 

@@ -1,4 +1,5 @@
-//! The controller's client of a source. It keeps one connection to each broker, and selects topics and groups.
+//! The controller's client of a source. It keeps one connection to each broker, and selects topics and
+//! groups.
 
 use super::patterns::Patterns;
 use super::refusal;
@@ -30,7 +31,8 @@ pub(super) struct SourceView {
     pub(super) cluster: String,
     /// The matching topics, and those that the mirror already copies, sorted by name.
     pub(super) topics: Vec<SourceTopic>,
-    /// An error if some groups have no coordinator, so that no broker lists them; a warning if that is possible.
+    /// An error if some groups have no coordinator, so that no broker lists them; a warning if that is
+    /// possible.
     pub(super) coordinators: Result<Option<&'static str>>,
 }
 
@@ -172,13 +174,14 @@ impl<B: IoBackend> SourceClient<B> {
             let is_degraded =
                 topics.iter().flat_map(|topic| &topic.partitions).any(|one| one.has_offline_replica);
             return Ok(is_degraded.then_some(
-                "a broker of the source is offline, and its groups may be missing; start it, or grant the mirror's user \
-                 Describe on __consumer_offsets there",
+                "a broker of the source is offline, and its groups may be missing; start it, or grant the \
+                 mirror's user Describe on __consumer_offsets there",
             ));
         };
         match offsets.partitions.iter().find(|partition| !self.source.has_broker(partition.leader)) {
             Some(SourcePartition { number, .. }) => Err(refusal(format!(
-                "{OFFSETS_TOPIC}/{number} has no leader at the source, so its groups are unknown; start its brokers"
+                "{OFFSETS_TOPIC}/{number} has no leader at the source, so its groups are unknown; start its \
+                 brokers"
             ))),
             None => Ok(None),
         }
@@ -241,8 +244,9 @@ impl<B: IoBackend> SourceClient<B> {
         Ok(())
     }
 
-    /// Reads the offsets of groups from their coordinators. `handle` gets `None` if one confirms that a group has none.
-    /// A listing proves no such thing, because no broker lists a group while its coordinator changes.
+    /// Reads the offsets of groups from their coordinators. `handle` gets `None` if one confirms that a group
+    /// has none. A listing proves no such thing, because no broker lists a group while its coordinator
+    /// changes.
     pub(super) async fn confirm_groups(
         &self,
         groups: &[SourceGroup],
@@ -313,7 +317,8 @@ impl<B: IoBackend> SourceClient<B> {
         found
     }
 
-    /// Fetches one partition. It waits only for records that exist, which a source may have to download from its tier.
+    /// Fetches one partition. It waits only for records that exist, which a source may have to download from
+    /// its tier.
     pub(super) async fn fetch(
         &self,
         topic: &SourceTopic,

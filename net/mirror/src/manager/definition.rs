@@ -30,7 +30,8 @@ fn check(
 ) -> Result<()> {
     if !credentials.is_empty() && check_name("credentials", credentials).is_err() {
         return Err(refusal(
-            "--source-credentials must be the name of a folder in each node's mirror_credentials, and not a path",
+            "--source-credentials must be the name of a folder in each node's mirror_credentials, and not a \
+             path",
         ));
     }
     if servers.is_empty() || topics.is_empty() {
@@ -41,7 +42,8 @@ fn check(
         || lists.into_iter().flatten().map(String::len).sum::<usize>() > DEFINITION_BYTES_MAX
     {
         return Err(refusal(format!(
-            "a mirror has at most {LIST_MAX} servers and patterns of each kind, of 16 KiB in all; use wider patterns"
+            "a mirror has at most {LIST_MAX} servers and patterns of each kind, of 16 KiB in all; use wider \
+             patterns"
         )));
     }
     servers.iter().try_for_each(|server| parse_address(server).map(drop))?;
@@ -164,14 +166,16 @@ pub(super) async fn alter<B: IoBackend>(manager: &Manager<B>, edit: MirrorEdit) 
         manager.unpromoted()?.into_iter().filter(|topic| !client.matches_topic(topic.name.as_str()));
     let warning = |name: &str| {
         format!(
-            "{name} no longer matches, but is copied until it is promoted or deleted; {} in this cluster discards the copy",
+            "{name} no longer matches, but is copied until it is promoted or deleted; {} in this cluster \
+             discards the copy",
             advice::command("topic delete", &[name], "")
         )
     };
     Ok(super::status::shortened(unmatched.map(|topic| warning(topic.name.as_str())).collect()))
 }
 
-/// Stores the source's brokers whenever it has a new one, so that a restart does not depend on the bootstrap servers.
+/// Stores the source's brokers whenever it has a new one, so that a restart does not depend on the bootstrap
+/// servers.
 pub(super) async fn remember_brokers<B: IoBackend>(manager: &Manager<B>) -> Result<()> {
     let Mirror { id, source, options, .. } = manager.mirror()?;
     let mut brokers = manager.client().source.addresses();

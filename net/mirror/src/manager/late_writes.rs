@@ -1,4 +1,5 @@
-//! The warning of a source that has records beyond a promotion. A mirror cannot fence a forgotten producer there.
+//! The warning of a source that has records beyond a promotion. A mirror cannot fence a forgotten producer
+//! there.
 
 use super::Manager;
 use super::topics::origin;
@@ -17,7 +18,8 @@ const WATCH_MS: i64 = 86_400_000;
 pub(super) struct LateWrites {
     /// By topic, the offsets that the source has beyond the copy.
     records: RefCell<BTreeMap<String, u64>>,
-    /// The matching topics that this cluster lacks after the promotion of the whole mirror, and recreated ones.
+    /// The matching topics that this cluster lacks after the promotion of the whole mirror, and recreated
+    /// ones.
     new_topics: RefCell<Vec<String>>,
 }
 
@@ -25,7 +27,8 @@ impl LateWrites {
     pub(super) fn warnings(&self) -> Vec<String> {
         let warning = |(topic, records): (&String, &u64)| {
             format!(
-                "{topic}: the source has {records} records beyond the promotion, which are not in this cluster; stop its producers there, and save those records"
+                "{topic}: the source has {records} records beyond the promotion, which are not in this \
+                 cluster; stop its producers there, and save those records"
             )
         };
         let missing = |topic| {
@@ -83,7 +86,11 @@ impl LateWrites {
             if origin(&client, topic).await?.is_some_and(|(since, _)| since >= link.since) {
                 self.records.borrow_mut().remove(&name);
             } else if self.records.borrow_mut().insert(name, records).is_none() {
-                tracing::warn!(mirror = client.mirror.name, topic = %topic.name, "the source has records beyond the promotion; stop its producers there");
+                tracing::warn!(
+                    mirror = client.mirror.name,
+                    topic = %topic.name,
+                    "the source has records beyond the promotion; stop its producers there"
+                );
             }
         }
         Ok(())

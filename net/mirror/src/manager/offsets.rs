@@ -1,5 +1,5 @@
-//! The rounds that copy where the source's consumers continue: committed offsets, the start offsets of share groups and
-//! queues, and the settings of groups.
+//! The rounds that copy where the source's consumers continue: committed offsets, the start offsets of share
+//! groups and queues, and the settings of groups.
 
 mod activity;
 mod consumers;
@@ -41,9 +41,11 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-pub(super) const NO_GROUP_MATCHES: &str = "no group matches; a pattern must match the whole name, and the source hides groups that its user may not describe";
+pub(super) const NO_GROUP_MATCHES: &str = "no group matches; a pattern must match the whole name, and the \
+    source hides groups that its user may not describe";
 
-/// A round in the background, or of a forced promotion, looks up this many groups that no broker lists any more.
+/// A round in the background, or of a forced promotion, looks up this many groups that no broker lists any
+/// more.
 const CONFIRMED_PER_ROUND: usize = 100;
 const ROUNDS_PER_SCAN: usize = 15;
 
@@ -75,7 +77,8 @@ pub(super) enum Depth {
     Complete,
     /// Everything, and an offset that an open transaction may change is an error.
     Final,
-    /// The same within the short timeout of a forced promotion, so it reads only a part of the deleted groups.
+    /// The same within the short timeout of a forced promotion, so it reads only a part of the deleted
+    /// groups.
     Forced,
 }
 
@@ -172,7 +175,8 @@ impl OffsetSync {
         Ok(outcome)
     }
 
-    /// Copies the known groups that no broker has listed, unless their coordinator confirms that they are deleted.
+    /// Copies the known groups that no broker has listed, unless their coordinator confirms that they are
+    /// deleted.
     async fn look_up_unlisted<B: IoBackend>(
         &self,
         round: &Round<'_, B>,

@@ -22,7 +22,10 @@ pub(super) fn compile(pattern: &str) -> Result<Regex> {
     };
     build(pattern).and_then(|_| build(&format!("^(?s:{pattern})$"))).map_err(|error| {
         let cause = error.to_string().lines().last().unwrap_or_default().replace("error: ", "");
-        refusal(format!("invalid pattern {pattern:.80}: {cause}; write a regular expression, such as 'orders.*', or '.*' for all"))
+        refusal(format!(
+            "invalid pattern {pattern:.80}: {cause}; write a regular expression, such as 'orders.*', or '.*' \
+             for all"
+        ))
     })
 }
 

@@ -42,7 +42,8 @@ pub(super) async fn prepare<B: IoBackend>(
     let metadata = client.metadata().await?;
     if context.view()?.identity().is_some_and(|own| own.cluster.to_string() == metadata.cluster) {
         return Err(refusal(
-            "the source is this cluster; pass the target as --server, and the source's Kafka listener as --from",
+            "the source is this cluster; pass the target as --server, and the source's Kafka listener as \
+             --from",
         ));
     }
     mirror.source_cluster = format!("{:.255}", metadata.cluster);
@@ -175,7 +176,11 @@ impl<'a, B: IoBackend> Planner<'a, B> {
         let scope = acls::Scope::read(self.context, self.client).await?;
         for topic in topics {
             if !listed.iter().any(|acl| acl.resource_type == ResourceType::Topic && acl.matches_name(topic)) {
-                self.differs(Some(topic), "no ACL: only super users have access, because Flumen has no allow.everyone.if.no.acl.found");
+                self.differs(
+                    Some(topic),
+                    "no ACL: only super users have access, because Flumen has no \
+                     allow.everyone.if.no.acl.found",
+                );
             }
             self.context.backend().yield_now().await;
         }
@@ -228,7 +233,10 @@ impl<'a, B: IoBackend> Planner<'a, B> {
         }
         let fits = self.context.shard.largest_batch();
         if settings.batch_bytes_max(self.context.shard.limits()) > fits {
-            differences.push(format!("max.message.bytes: a batch over {fits} bytes does not fit journal_bytes here, and stops its partition"));
+            differences.push(format!(
+                "max.message.bytes: a batch over {fits} bytes does not fit journal_bytes here, and stops its \
+                 partition"
+            ));
         }
         if settings.is_queue() && !self.client.matches_topic(&format!("{DEAD_LETTER_PREFIX}{}", topic.name)) {
             differences.push(format!(
@@ -270,13 +278,20 @@ impl<'a, B: IoBackend> Planner<'a, B> {
                 let offset = batch.base_offset();
                 let bytes = batch.total_bytes();
                 return Err(refusal(format!(
-                    "the batch at offset {offset} has {bytes} bytes, and only {fits} fit here; raise journal_bytes"
+                    "the batch at offset {offset} has {bytes} bytes, and only {fits} fit here; raise \
+                     journal_bytes"
                 )));
             }
             if is_compressed_by_broker && number == 0 {
                 let sample = bytes_read.clone();
                 if let Some(factor) = self.context.backend().compute(move || expansion(&sample)).await {
-                    self.differs(Some(&topic.name), &format!("compression by the broker: uncompressed, these records take about {factor} times the disk space"));
+                    self.differs(
+                        Some(&topic.name),
+                        &format!(
+                            "compression by the broker: uncompressed, these records take about {factor} \
+                             times the disk space"
+                        ),
+                    );
                 }
             }
             if let Some((first, last)) = next_batch(records)?.zip(Batches::new(records).last()) {
@@ -317,11 +332,13 @@ impl<'a, B: IoBackend> Planner<'a, B> {
         let checks = [
             (
                 plan.topics.is_empty(),
-                "no topic matches yet; a pattern must match the whole name, and the source hides topics that its user may not describe",
+                "no topic matches yet; a pattern must match the whole name, and the source hides topics that \
+                 its user may not describe",
             ),
             (
                 plan.bytes_needed > plan.bytes_free,
-                "the topics need more disk space than is free; tier them, add drives, or shorten the source's retention",
+                "the topics need more disk space than is free; tier them, add drives, or shorten the \
+                 source's retention",
             ),
             (
                 partitions * replicas

@@ -1,5 +1,6 @@
-//! Promotion. The controller checks that nothing would be lost and marks the topics. Each leader then ends its copy
-//! with a command in its log, and the controller records where. Any later controller completes what one has begun.
+//! Promotion. The controller checks that nothing would be lost and marks the topics. Each leader then ends
+//! its copy with a command in its log, and the controller records where. Any later controller completes what
+//! one has begun.
 
 use super::offsets::{Depth, Outcome, QUIET_WITH_MEMBERS};
 use super::settings::while_mirrored;
@@ -94,7 +95,9 @@ fn refuse(mirror: &str, names: &[String], checked: &Result<Readiness>) -> flumen
     if checked.is_err() {
         let all = Vec::from_iter([mirror].into_iter().chain(names.iter().map(String::as_str)));
         message += &format!(
-            "\nIf the source is lost, {} permanently ends the copy of {}, without the records and offsets that are not copied yet",
+            "\n\
+             If the source is lost, {} permanently ends the copy of {}, without the records and offsets that \
+             are not copied yet",
             advice::command("mirror promote", &all, "--accept-loss"),
             if names.is_empty() { "all topics of this mirror" } else { "these topics" }
         );
@@ -138,7 +141,8 @@ pub(super) async fn promote<B: IoBackend>(
     while let Some(topic) = complete(manager).await? {
         if context.now() > deadline {
             return Err(refusal(format!(
-                "the promotion has begun, but a partition of {} is unavailable, and follows when it returns; see `flumen cluster status`",
+                "the promotion has begun, but a partition of {} is unavailable, and follows when it returns; \
+                 see `flumen cluster status`",
                 topic.name
             )));
         }
@@ -257,7 +261,8 @@ fn of_offsets(offsets: &Outcome, topics: &[Arc<Topic>], depth: Depth) -> Blocker
     topics.iter().filter_map(blocker).collect()
 }
 
-/// Finds the topics that have changed at the source during the checks. The log of a replaced leader only seems to be quiet.
+/// Finds the topics that have changed at the source during the checks. The log of a replaced leader only
+/// seems to be quiet.
 async fn last_changes<B: IoBackend>(manager: &Manager<B>, topics: &[Arc<Topic>]) -> Result<Blockers> {
     let all = manager.client().metadata().await?;
     let reports = status::reports(&manager.context, topics, false).await?;

@@ -1,4 +1,5 @@
-//! The rounds by which a standby follows its source's ACLs, users and quotas, and the adoption of those that it already has.
+//! The rounds by which a standby follows its source's ACLs, users and quotas, and the adoption of those that
+//! it already has.
 
 mod entries;
 mod rights;
@@ -96,7 +97,8 @@ impl SecuritySync {
         let mut notices = self.warnings();
         if let all @ [(_, first), ..] = &self.latest.borrow().different[..] {
             notices.push(format!(
-                "{} ACLs, users or quotas of this cluster are not the source's, such as {first}; {} lists them",
+                "{} ACLs, users or quotas of this cluster are not the source's, such as {first}; {} lists \
+                 them",
                 all.len(),
                 advice::command("mirror adopt", &[&mirror.name], "")
             ));
@@ -105,8 +107,8 @@ impl SecuritySync {
         for name in topics.iter().map(|topic| topic.name.as_str()).filter(|_| mirror.options.follows_acls) {
             if !name.starts_with(DEAD_LETTER_PREFIX) && !acls::allows_writing(&all, name) {
                 notices.push(format!(
-                    "{name}: only super users may write to it here; if --follow-acls has copied the revocation for the \
-                     cutover, restore the right with `flumen acl` after the promotion"
+                    "{name}: only super users may write to it here; if --follow-acls has copied the \
+                     revocation for the cutover, restore the right with `flumen acl` after the promotion"
                 ));
             }
             manager.context.backend().yield_now().await;
@@ -127,16 +129,21 @@ impl SecuritySync {
         }
         report.note("ACLs and users", Box::pin(entries::forget_others(manager)).await);
         if !report.equal.is_empty() {
-            report.warnings.insert(0, format!(
-                "this cluster already had {} of the source's ACLs, users and quotas, so their revocation does not follow; run {}",
-                report.equal.len(),
-                advice::command("mirror adopt", &[&client.mirror.name], "")
-            ));
+            report.warnings.insert(
+                0,
+                format!(
+                    "this cluster already had {} of the source's ACLs, users and quotas, so their revocation \
+                     does not follow; run {}",
+                    report.equal.len(),
+                    advice::command("mirror adopt", &[&client.mirror.name], "")
+                ),
+            );
         }
         self.latest.replace(report);
     }
 
-    /// Makes the entries that both sides have the mirror's. With `all`, the others too, which deletes or replaces them.
+    /// Makes the entries that both sides have the mirror's. With `all`, the others too, which deletes or
+    /// replaces them.
     pub(super) async fn adopt<B: IoBackend>(&self, manager: &Manager<B>, all: bool) -> Result<Adoption> {
         let _turn = manager.take_turn().await?;
         let mirror = manager.mirror()?;
@@ -151,7 +158,8 @@ impl SecuritySync {
             MirrorPhase::Paused => return Err(refusal(status::paused(&mirror.name))),
             MirrorPhase::Promoted => {
                 return Err(refusal(format!(
-                    "mirror {} is promoted, and follows nothing any more; compare `flumen user list` and `flumen acl list` with the source's",
+                    "mirror {} is promoted, and follows nothing any more; compare `flumen user list` and \
+                     `flumen acl list` with the source's",
                     mirror.name
                 )));
             }
@@ -184,8 +192,9 @@ impl SecuritySync {
     }
 }
 
-/// As `flumen user delete`, removes the rights of deleted users, which a later user with the same name would inherit.
-/// A replaced user may be another person too. It keeps its rights only if the mirror does not bring those of the source.
+/// As `flumen user delete`, removes the rights of deleted users, which a later user with the same name would
+/// inherit. A replaced user may be another person too. It keeps its rights only if the mirror does not bring
+/// those of the source.
 fn revocations(before: &MetadataView, after: &MetadataView, follows_acls: bool) -> Vec<SecurityChange> {
     let gone = before.security().users().filter(|user| {
         after

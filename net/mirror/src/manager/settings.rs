@@ -60,7 +60,11 @@ pub(super) fn translate((error, source): SourceSettings) -> Result<(TopicSetting
         return Err(refusal(format!("the source has no valid {key} for it; set one there")));
     }
     if is_queue {
-        differences.push("queue=true: it is a plain topic until its promotion, and then delivers the unfinished jobs with a new delivery count".into());
+        differences.push(
+            "queue=true: it is a plain topic until its promotion, and then delivers the unfinished jobs with \
+             a new delivery count"
+            .into(),
+        );
     }
     Ok((settings, differences))
 }
@@ -72,7 +76,8 @@ fn treatment(key: &str, value: &str) -> Option<&'static str> {
         | ("remote.storage.enable" | "unclean.leader.election.enable", "false")
         | (_, "") => return None,
         ("queue", "false") => {
-            "if the source is a standby, its copy of a queue stays a plain topic here; mirror the queue from its own cluster"
+            "if the source is a standby, its copy of a queue stays a plain topic here; mirror the queue from \
+             its own cluster"
         }
         ("min.insync.replicas", "1" | "2") => return None,
         ("min.insync.replicas" | "durability" | "leader.racks", _) => {
@@ -82,11 +87,12 @@ fn treatment(key: &str, value: &str) -> Option<&'static str> {
             "Flumen stores new batches as their producer has compressed them"
         }
         ("compression.type", _) => {
-            "Flumen stores new batches as their producer has compressed them, so uncompressed ones take more disk space \
-             than at the source; set compression.type in the producers"
+            "Flumen stores new batches as their producer has compressed them, so uncompressed ones take more \
+             disk space than at the source; set compression.type in the producers"
         }
         ("remote.storage.enable", _) => {
-            "the remote records are copied too, and the size here does not include them; set it here to tier the copy"
+            "the remote records are copied too, and the size here does not include them; set it here to tier \
+             the copy"
         }
         ("unclean.leader.election.enable", _) => {
             "Flumen never elects a stale replica; such an election at the source stops the partition"
@@ -99,7 +105,8 @@ fn treatment(key: &str, value: &str) -> Option<&'static str> {
     })
 }
 
-/// The settings to apply to a topic that existed before its mirror, and a description of each conflict. A longer retention stays.
+/// The settings to apply to a topic that existed before its mirror, and a description of each conflict. A
+/// longer retention stays.
 pub(super) fn adopted(local: &TopicSettings, source: &TopicSettings) -> Result<(TopicSettings, Vec<String>)> {
     let mut settings = while_mirrored(source)?;
     let mut conflicts = Vec::new();
@@ -128,7 +135,8 @@ pub(super) fn adopted(local: &TopicSettings, source: &TopicSettings) -> Result<(
     Ok((settings, conflicts))
 }
 
-/// The settings of a topic while it is mirrored. A queue's `retention.bytes` rejects producers, and must not delete.
+/// The settings of a topic while it is mirrored. A queue's `retention.bytes` rejects producers, and must not
+/// delete.
 pub(super) fn while_mirrored(source: &TopicSettings) -> Result<TopicSettings> {
     // A plain topic's retention would not wait for due times.
     let scheduled = source.schedules_jobs().then_some(("retention.ms", "-1"));

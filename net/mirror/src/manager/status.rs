@@ -30,7 +30,8 @@ pub(super) fn paused(mirror: &str) -> String {
 
 pub(super) type Reports = BTreeMap<RaftGroupId, Result<CopyReport>>;
 
-/// Sends one request to each shard that leads some of the partitions. The result has an entry for every partition.
+/// Sends one request to each shard that leads some of the partitions. The result has an entry for every
+/// partition.
 pub(super) async fn call_leaders<B: IoBackend, T: 'static, R: Request<Response = Vec<Result<T>>>>(
     context: &Context<B>,
     raft_groups: Vec<RaftGroupId>,
@@ -86,8 +87,8 @@ enum Blocker<'a> {
     Lag,
 }
 
-/// Why a topic cannot be promoted. The source must have confirmed each partition within `age_max`, and must not
-/// have added to it within `quiet_min`.
+/// Why a topic cannot be promoted. The source must have confirmed each partition within `age_max`, and must
+/// not have added to it within `quiet_min`.
 pub(super) fn blocker(
     topic: &Topic,
     reports: &Reports,

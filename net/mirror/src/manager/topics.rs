@@ -152,8 +152,8 @@ async fn follow<B: IoBackend>(
     Ok(())
 }
 
-/// Checks that a mirror may continue a local topic: it never had a record, or the source's topic was promoted from
-/// exactly this log. Returns when the two were last equal, and where the partitions must end.
+/// Checks that a mirror may continue a local topic: it never had a record, or the source's topic was promoted
+/// from exactly this log. Returns when the two were last equal, and where the partitions must end.
 pub(super) async fn check_adoption<B: IoBackend>(
     context: &Context<B>,
     client: &SourceClient<B>,
@@ -184,20 +184,21 @@ pub(super) async fn check_adoption<B: IoBackend>(
         };
         if reports.values().flatten().any(|report| report.has_open_transaction) {
             return Err(refusal(format!(
-                "it is not copied, because the local topic {conflict}. An open transaction hides some of its records; \
-                 see `flumen transaction list --open` in this cluster, and abort it"
+                "it is not copied, because the local topic {conflict}. An open transaction hides some of its \
+                 records; see `flumen transaction list --open` in this cluster, and abort it"
             )));
         }
         return Err(refusal(format!(
-            "it is not copied, because the local topic {conflict}; save what you need with `flumen consume`. Then {} in this cluster discards all of its records, and starts the copy",
+            "it is not copied, because the local topic {conflict}; save what you need with `flumen consume`. \
+             Then {} in this cluster discards all of its records, and starts the copy",
             advice::command("topic delete", &[local.name.as_str()], "")
         )));
     }
     Ok((since, ends))
 }
 
-/// If the source's topic is a copy of this local one: when it was promoted, and where its partitions ended then. There are
-/// no ends before the promotion.
+/// If the source's topic is a copy of this local one: when it was promoted, and where its partitions ended
+/// then. There are no ends before the promotion.
 pub(super) async fn origin<B: IoBackend>(
     client: &SourceClient<B>,
     local: &Topic,

@@ -1,5 +1,5 @@
-//! `flumen mirror verify`: a comparison of both sides in steps, so that the client shows progress and a new controller
-//! continues it. The first step compares settings and groups, and all compare offsets and records.
+//! `flumen mirror verify`: a comparison of both sides in steps, so that the client shows progress and a new
+//! controller continues it. The first step compares settings and groups, and all compare offsets and records.
 
 mod records;
 

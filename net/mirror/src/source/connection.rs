@@ -1,5 +1,5 @@
-//! One connection to a broker of a source: TLS, version negotiation, the login, and framing. After an error, or a
-//! cancelled call, the caller must drop it.
+//! One connection to a broker of a source: TLS, version negotiation, the login, and framing. After an error,
+//! or a cancelled call, the caller must drop it.
 
 use super::{SourceSecurity, timed_out};
 use bytes::{Buf, Bytes, BytesMut};
@@ -26,7 +26,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Kafka closes a connection that logs in again within a second.
 const LOGIN_INTERVAL_MS: (i64, i64) = (1100, 86_400_000);
-const HINT: &str = "check that the address is a Kafka listener, and that --source-credentials has the TLS and login that it needs";
+const HINT: &str = "check that the address is a Kafka listener, and that --source-credentials has the TLS \
+    and login that it needs";
 
 pub(crate) struct Connection<B: IoBackend> {
     backend: B,
@@ -88,7 +89,8 @@ impl<B: IoBackend> Connection<B> {
         let (error, enabled) = self.call(&SaslHandshake(mechanism)).await?;
         if error != 0 {
             return refused(format!(
-                "the listener has the SASL mechanisms [{}], and not {mechanism}; change `mechanism` in the credentials",
+                "the listener has the SASL mechanisms [{}], and not {mechanism}; change `mechanism` in the \
+                 credentials",
                 enabled.join(", ")
             ));
         }

@@ -1,5 +1,5 @@
-//! The Copy and CopyCompacted requests, which backups use. They return a Raft group's snapshot and records, as
-//! a new replica would receive them, in chunks that fit a frame. All data comes from leaders that have
+//! The Copy and CopyCompacted requests, which backups use. They return a Raft group's snapshot and records,
+//! as a new replica would receive them, in chunks that fit a frame. All data comes from leaders that have
 //! confirmed their leadership, because this node's own replicas may lag.
 
 pub(super) mod hold;
@@ -192,8 +192,8 @@ async fn copy_partition<B: IoBackend>(
     Ok((context.router.call_node(node, shard, FetchSnapshot(raft_group)).await?, to))
 }
 
-/// Whether the records have every offset that they cover below the log start offset. A replica does not track which of
-/// those it lacks.
+/// Whether the records have every offset that they cover below the log start offset. A replica does not track
+/// which of those it lacks.
 fn is_gapless(records: &Records, from: Offset, log_start: Offset) -> bool {
     let batches = records.runs.iter().flat_map(|run| Batches::new(run));
     let end = batches

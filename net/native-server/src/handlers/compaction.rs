@@ -1,5 +1,5 @@
-//! Handlers that start and observe compaction. They call the leaders or all replicas of a topic's partitions, and
-//! report an error for each one that does not respond.
+//! Handlers that start and observe compaction. They call the leaders or all replicas of a topic's partitions,
+//! and report an error for each one that does not respond.
 
 use crate::context::RequestContext;
 use crate::fan_out::Calls;

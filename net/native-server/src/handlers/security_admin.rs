@@ -1,5 +1,6 @@
-//! Handlers for users, ACLs, quotas and the security mode. Lists come from this shard's copy of the metadata, so they
-//! need no quorum. The controller makes each change, and the response is sent once this shard has applied it.
+//! Handlers for users, ACLs, quotas and the security mode. Lists come from this shard's copy of the metadata,
+//! so they need no quorum. The controller makes each change, and the response is sent once this shard has
+//! applied it.
 
 use crate::context::RequestContext;
 use crate::handlers::{reply, unexpected};

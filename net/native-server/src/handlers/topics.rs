@@ -1,5 +1,5 @@
-//! Handlers that create, alter, grow and delete topics. The controller makes each change, and the response is sent once this
-//! shard has applied it.
+//! Handlers that create, alter, grow and delete topics. The controller makes each change, and the response is
+//! sent once this shard has applied it.
 
 use crate::context::RequestContext;
 use flumen_connection::{TopicChange, log_topic_change};

@@ -61,8 +61,8 @@ impl Observer for NodeEvents {
     }
 }
 
-/// Runs a node on `cores` simulated cores with a client on one more, until the client returns (a clean stop) or
-/// the machine is stopped by `limit` (a kill).
+/// Runs a node on `cores` simulated cores with a client on one more, until the client returns (a clean stop)
+/// or the machine is stopped by `limit` (a kill).
 pub fn run_node<F>(
     world: &MemWorld,
     seed: u64,
@@ -334,7 +334,8 @@ pub fn limits_with_real_journal() -> Limits {
     Limits { journal_bytes: Limits::small().journal_bytes, ..Limits::simulation() }
 }
 
-/// The first position of a text in a file's bytes. A loop in this unoptimized crate would take seconds for a journal.
+/// The first position of a text in a file's bytes. A loop in this unoptimized crate would take seconds for a
+/// journal.
 pub fn position_of(needle: &[u8], bytes: &[u8]) -> Option<usize> {
     memchr::memmem::find(bytes, needle)
 }

@@ -53,8 +53,8 @@ async fn create(backend: &MemHost, topic: &str, partitions: u32) -> (Vec<u16>, V
     metadata.topics[0].partitions.iter().map(|partition| (partition.shard.0, partition.group)).unzip()
 }
 
-/// Interrupts `work` at each of its disk changes, by a kill or a power loss. Of the writes that fill the journal files, it
-/// takes a sample.
+/// Interrupts `work` at each of its disk changes, by a kill or a power loss. Of the writes that fill the
+/// journal files, it takes a sample.
 fn at_every_step(base: &MemWorld, work: impl Fn(MemMachine) -> Result<()>, check: impl Fn(&MemWorld)) {
     let world_at = |changes| {
         let world = base.copy();

@@ -1,4 +1,5 @@
-//! Tests of live settings on simulated nodes. Other brokers have reported a value without using it, so most check its effect.
+//! Tests of live settings on simulated nodes. Other brokers have reported a value without using it, so most
+//! check its effect.
 
 use crate::activity::activity;
 use crate::common::NativeClient;

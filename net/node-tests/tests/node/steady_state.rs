@@ -1,4 +1,5 @@
-//! Tests of deletion and recycling while producers write. Most are modelled on faults that other stores have had.
+//! Tests of deletion and recycling while producers write. Most are modelled on faults that other stores have
+//! had.
 
 use crate::common::NativeClient;
 use crate::security::authorization_kafka::probe::call;

@@ -446,8 +446,8 @@ impl Client {
         model.parts.get_mut(&group).unwrap().producer = Some(reply.producer_id);
     }
 
-    /// Replies come in the order of the requests on each connection. Groups of a topic that is being deleted may
-    /// refuse.
+    /// Replies come in the order of the requests on each connection. Groups of a topic that is being deleted
+    /// may refuse.
     async fn take_acks(&mut self, asked: Vec<(u64, Vec<Sent>)>, deleted: Option<&[u64]>) {
         for (group, all) in asked {
             let connection = self.connection(group);

@@ -1,13 +1,14 @@
-//! The snapshots that define a backup's point in time. They are read in this order, so that a record counts as consumed
-//! only if the backup has its results:
+//! The snapshots that define a backup's point in time. They are read in this order, so that a record counts
+//! as consumed only if the backup has its results:
 //!
 //! 1. the partitions, for their log start offsets and share groups
 //! 2. the committed offsets, and the metadata
 //! 3. the partitions again, for everything else
 //!
-//! Step 2 and the partitions with transactions are read while the coordinator holds back markers, so that the cut tears
-//! no transaction. If step 3 finds a new such partition, both steps are repeated. The other partitions are read within
-//! the hold too, if it allows: read later, they may have the results of a transaction that a restore aborts.
+//! Step 2 and the partitions with transactions are read while the coordinator holds back markers, so that the
+//! cut tears no transaction. If step 3 finds a new such partition, both steps are repeated. The other
+//! partitions are read within the hold too, if it allows: read later, they may have the results of a
+//! transaction that a restore aborts.
 
 use bytes::Bytes;
 use flumen_engine::backup::without_tiering;
@@ -76,8 +77,8 @@ impl Cut {
         }
         Err(Error::new(
             Code::NotReady,
-            "failed to take snapshots that agree on transactions without stalling producers; check the cluster's \
-             health, upgrade nodes older than 0.1.2, and run the backup again",
+            "failed to take snapshots that agree on transactions without stalling producers; check the \
+             cluster's health, upgrade nodes older than 0.1.2, and run the backup again",
         ))
     }
 
@@ -163,8 +164,8 @@ async fn read(
     Ok(snapshots)
 }
 
-/// Reads the internal Raft groups and then these partitions. `None` if that did not succeed within one hold on markers.
-/// The `plain` ones are left out if there is no hold, or if each takes a round trip.
+/// Reads the internal Raft groups and then these partitions. `None` if that did not succeed within one hold
+/// on markers. The `plain` ones are left out if there is no hold, or if each takes a round trip.
 async fn read_held(
     backend: &impl IoBackend,
     source: &mut dyn BackupSource,

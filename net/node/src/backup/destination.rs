@@ -1,5 +1,6 @@
-//! The directory that a backup run writes. If a node could start from it, the run writes staged journals, and changes
-//! nothing for that node until it commits. Otherwise it writes in place, so that the next run can resume.
+//! The directory that a backup run writes. If a node could start from it, the run writes staged journals, and
+//! changes nothing for that node until it commits. Otherwise it writes in place, so that the next run can
+//! resume.
 
 use super::label::{self, Label};
 use crate::NodeConfig;
@@ -22,7 +23,8 @@ pub(super) struct Destination<'a, B: IoBackend> {
 }
 
 impl<'a, B: IoBackend> Destination<'a, B> {
-    /// Opens or formats a locked directory for a backup of the cluster `of`, and deletes the leftovers of earlier runs.
+    /// Opens or formats a locked directory for a backup of the cluster `of`, and deletes the leftovers of
+    /// earlier runs.
     pub(super) async fn open(backend: &'a B, config: &'a NodeConfig, of: Uuid) -> Result<Self> {
         let superblock = superblock(backend, config, of).await?;
         label::finish_staged(backend, &config.data, &superblock, &config.limits).await?;
@@ -78,7 +80,8 @@ impl<'a, B: IoBackend> Destination<'a, B> {
         self.delete_unneeded().await
     }
 
-    /// Frees the space of a staged run that has failed. If that fails too, the next run or a restore frees it.
+    /// Frees the space of a staged run that has failed. If that fails too, the next run or a restore frees
+    /// it.
     pub(super) async fn discard(mut self) {
         self.shards.clear();
         let NodeConfig { data, limits, .. } = self.config;

@@ -1,7 +1,7 @@
 //! The label of a backup: its source cluster, its point in time, and whether partitions are missing. It is
 //! stored as the node name in the superblock. Until the first run completes, a marker file also keeps nodes
-//! from starting; it is created before the superblock, and an operator can delete it. Release 0.1.1 also set it
-//! during later runs.
+//! from starting; it is created before the superblock, and an operator can delete it. Release 0.1.1 also set
+//! it during later runs.
 
 use crate::NodeConfig;
 use crate::directory::{DataPaths, failed, journal_specs, list};

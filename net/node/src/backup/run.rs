@@ -1,5 +1,5 @@
-//! The copying of a backup run. If the source loses a record of the cut before it is copied, because a node has
-//! restarted or a topic was deleted, the run keeps what it has and continues with a new cut.
+//! The copying of a backup run. If the source loses a record of the cut before it is copied, because a node
+//! has restarted or a topic was deleted, the run keeps what it has and continues with a new cut.
 
 use super::BackupOutcome;
 use super::cut::{Cut, Snapshots, current_view};
@@ -131,7 +131,8 @@ impl<'a, B: IoBackend> Run<'a, B> {
                 && snapshot.log_start < log.log_start()
             {
                 let message = format!(
-                    "this backup lacks older records of the tiered topic {}; pass --local-only, or back up into an empty directory",
+                    "this backup lacks older records of the tiered topic {}; pass --local-only, or back up \
+                     into an empty directory",
                     topic.name
                 );
                 return Err(Error::new(Code::InvalidRequest, message));
@@ -170,16 +171,16 @@ impl<'a, B: IoBackend> Run<'a, B> {
         let cause = error.message.strip_prefix(&format!("partition {name}: ")).unwrap_or(&error.message);
         if error.code == Code::OffsetOutOfRange && self.source.has_given_way().await {
             let message = format!(
-                "failed to copy {name}: a node was low on disk space, and deleted records that the backup needed; free \
-                 space there, or run the backup with a higher --rate"
+                "failed to copy {name}: a node was low on disk space, and deleted records that the backup \
+                 needed; free space there, or run the backup with a higher --rate"
             );
             return Err(Error::new(Code::NotReady, message));
         }
         match error.kind() {
             _ if matches!(error.code, Code::OffsetOutOfRange | Code::UnknownTopic) => {
                 self.outdated.insert(raft_group);
-                let message = "the source keeps deleting or compacting records before they are copied; upgrade nodes \
-                     older than 0.1.2, or run the backup with a higher --rate";
+                let message = "the source keeps deleting or compacting records before they are copied; \
+                    upgrade nodes older than 0.1.2, or run the backup with a higher --rate";
                 Ok(Error::new(Code::NotReady, message))
             }
             Kind::Corrupt | Kind::NotLeader | Kind::Retry if error.code != Code::DiskFull => {
@@ -190,7 +191,8 @@ impl<'a, B: IoBackend> Run<'a, B> {
     }
 }
 
-/// The format features that the copy needs. Newer ones are set only where they are used, so that release 0.1.0 opens it.
+/// The format features that the copy needs. Newer ones are set only where they are used, so that release
+/// 0.1.0 opens it.
 fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Feature> + use<> {
     let has_mirrors = !view.mirrors().is_empty() || view.topics().any(|topic| topic.link.is_some());
     let names_validation = view.topics().any(|topic| topic.settings.names_compression_validation());

@@ -19,7 +19,8 @@ pub(super) struct HoldingSource<'a, B> {
     destination: &'a Path,
     run: u64,
     needed_from: BTreeMap<RaftGroupId, Offset>,
-    /// The compacted partitions with transactions. A node before release 0.1.2 defers their compaction one by one.
+    /// The compacted partitions with transactions. A node before release 0.1.2 defers their compaction one by
+    /// one.
     pub(super) compacted: BTreeSet<RaftGroupId>,
     next_renewal: Mono,
     /// A disk of the source was too full for the hold.
@@ -57,7 +58,8 @@ impl<'a, B: IoBackend> HoldingSource<'a, B> {
         self.has_given_way
     }
 
-    /// Returns the source's disks that are nearly full. If a renewal fails and a record is deleted, the copy notices it.
+    /// Returns the source's disks that are nearly full. If a renewal fails and a record is deleted, the copy
+    /// notices it.
     async fn renew(&mut self) -> Vec<Space> {
         let began = self.backend.now();
         let held = self.source.hold_records(self.run, self.needed_from.clone().into_iter().collect()).await;
@@ -78,8 +80,8 @@ impl<'a, B: IoBackend> HoldingSource<'a, B> {
         if self.backend.now() >= self.next_renewal { self.renew().await } else { Vec::new() }
     }
 
-    /// Renews the hold, and fails if the backup itself is filling a disk of the source. Such a disk is recognized by
-    /// its size and free space.
+    /// Renews the hold, and fails if the backup itself is filling a disk of the source. Such a disk is
+    /// recognized by its size and free space.
     async fn prepare_read(&mut self) -> Result<()> {
         for low in self.renew_if_due().await {
             if self
@@ -88,7 +90,8 @@ impl<'a, B: IoBackend> HoldingSource<'a, B> {
                 .await
                 .is_ok_and(|own| own.total == low.total && own.free <= low.free)
             {
-                let message = "the backup shares a nearly full disk with a node; free space, or back up to another disk";
+                let message = "the backup shares a nearly full disk with a node; free space, or back up to \
+                    another disk";
                 return Err(Error::new(Code::DiskFull, message));
             }
         }

@@ -1,4 +1,5 @@
-//! The id under which other nodes remember the journals of a drive, and the markers of a drive that is an old copy.
+//! The id under which other nodes remember the journals of a drive, and the markers of a drive that is an old
+//! copy.
 
 use super::{failed, list, sync_dir};
 use flumen_io::{Access, IoBackend};
@@ -47,8 +48,9 @@ pub(crate) async fn has_lost_writes<B: IoBackend>(backend: &B, dir: &Path) -> bo
 
 pub(crate) fn old_copy_error(dir: &Path) -> Error {
     let message = format!(
-        "{} is an old copy, or its drive has lost writes: another node has seen it in a later state. Start the node on \
-         the current directory. If that is lost, see \"An old copy of a node\" in docs/operate.md",
+        "{} is an old copy, or its drive has lost writes: another node has seen it in a later state. Start \
+         the node on the current directory. If that is lost, see \"An old copy of a node\" in \
+         docs/operate.md",
         dir.display()
     );
     Error::new(Code::InvalidSetting, message)

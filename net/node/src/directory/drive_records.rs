@@ -12,12 +12,13 @@ use std::time::Duration;
 
 pub(super) const FAILED: &str = "failed-drive";
 pub(super) const REPLACED: &str = "replaced-drive";
-/// The operator has returned to an earlier drive. The generation is not used again, because the controller may know it.
+/// The operator has returned to an earlier drive. The generation is not used again, because the controller
+/// may know it.
 pub(super) const WITHDRAWN: &str = "withdrawn-drive";
 pub(super) const ACCEPTED_LOSS: &str = "accepted-loss";
 
-/// Linux's errors of a broken device or filesystem: EIO, ENXIO, ENODEV, EROFS, ENODATA, ENOLINK, EBADMSG, EUCLEAN and
-/// EREMOTEIO. A lack of space, descriptors or permissions is none.
+/// Linux's errors of a broken device or filesystem: EIO, ENXIO, ENODEV, EROFS, ENODATA, ENOLINK, EBADMSG,
+/// EUCLEAN and EREMOTEIO. A lack of space, descriptors or permissions is none.
 const DEVICE_ERRORS: [i32; 9] = [5, 6, 19, 30, 61, 67, 74, 117, 121];
 /// The node must exit even if its first drive hangs too.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,8 +71,8 @@ pub(super) fn can_run_without_drive(superblock: &Superblock) -> bool {
     superblock.member.is_none() || superblock.has(Feature::DriveFailures)
 }
 
-/// Records a data directory as failed if a fatal error there came from its device, and the node can run without it. Returns
-/// the error to exit with.
+/// Records a data directory as failed if a fatal error there came from its device, and the node can run
+/// without it. Returns the error to exit with.
 pub(crate) async fn record_failure<B: IoBackend>(
     backend: &B,
     paths: &[PathBuf],

@@ -1,7 +1,7 @@
-//! The data directories after the first. An empty marker file names the node and the position of each, so that a missing or
-//! swapped mount is detected. A marker is pending until the superblock lists its directory, and only a directory without a
-//! confirmed marker is ever formatted. The marker of a replacement also has its generation, so that the old drive is
-//! rejected if it returns.
+//! The data directories after the first. An empty marker file names the node and the position of each, so
+//! that a missing or swapped mount is detected. A marker is pending until the superblock lists its directory,
+//! and only a directory without a confirmed marker is ever formatted. The marker of a replacement also has
+//! its generation, so that the old drive is rejected if it returns.
 
 use super::drive_records::{DriveRecords, record_failure};
 use super::{failed, has_superblock, list, lock, refuse_foreign, sync_ancestors, sync_dir};
@@ -31,7 +31,8 @@ pub(super) fn owner(names: &[String]) -> Option<(uuid::Uuid, &str)> {
 /// The error for a directory at the wrong position.
 pub(super) fn misplaced(path: &Path, index: usize, position: &str) -> Error {
     let message = format!(
-        "{} is listed as data directory {}, but holds directory {position}; check the mounts and the order of the directories",
+        "{} is listed as data directory {}, but holds directory {position}; check the mounts and the order \
+         of the directories",
         path.display(),
         index + 1
     );
@@ -72,8 +73,8 @@ pub(super) async fn verify_one<B: IoBackend>(
             if id == superblock.directory_id && position == (index + 1).to_string() && index < count =>
         {
             invalid(format!(
-                "{shown} holds a drive that was replaced; mount its replacement. If the controller has not accepted \
-                 that one, `flumen drive retry` returns to this drive"
+                "{shown} holds a drive that was replaced; mount its replacement. If the controller has not \
+                 accepted that one, `flumen drive retry` returns to this drive"
             ))
         }
         Some((id, position)) if id == superblock.directory_id && index < count => {
@@ -87,9 +88,9 @@ pub(super) async fn verify_one<B: IoBackend>(
         }
         _ => {
             let message = format!(
-                "{shown} does not hold data directory {} of the node in {first}; check that its drive is mounted, and list \
-                     new directories last. If the drive is lost, run `flumen drive fail` to start without it, or mount \
-                     a new one and run `flumen drive replace`",
+                "{shown} does not hold data directory {} of the node in {first}; check that its drive is \
+                 mounted, and list new directories last. If the drive is lost, run `flumen drive fail` to \
+                 start without it, or mount a new one and run `flumen drive replace`",
                 index + 1
             );
             Error::new(Code::NotReady, message)
@@ -104,15 +105,16 @@ fn check_count(paths: &[PathBuf], superblock: &Superblock) -> Result<()> {
         return Ok(());
     }
     let message = format!(
-        "the node in {first} has {count} data directories, not {}; list all of them. The next one contains the file {}",
+        "the node in {first} has {count} data directories, not {}; list all of them. The next one contains \
+         the file {}",
         paths.len(),
         marker(CONFIRMED, superblock, paths.len(), 0)
     );
     Err(Error::new(Code::InvalidSetting, message))
 }
 
-/// Verifies and locks the directories of a superblock, and finishes a formatting or an expansion that was interrupted after
-/// its commit. It leaves the failed drives alone.
+/// Verifies and locks the directories of a superblock, and finishes a formatting or an expansion that was
+/// interrupted after its commit. It leaves the failed drives alone.
 pub(crate) async fn open<B: IoBackend>(
     backend: &B,
     paths: &[PathBuf],
@@ -163,7 +165,8 @@ pub(super) fn check_empty(path: &Path, names: &[String]) -> Result<()> {
         return refuse_foreign(path, names);
     }
     let message = format!(
-        "{} holds a node's data; mount an empty drive there, or use the old one again with `flumen drive retry`",
+        "{} holds a node's data; mount an empty drive there, or use the old one again with `flumen drive \
+         retry`",
         path.display()
     );
     Err(Error::new(Code::InvalidRequest, message))
@@ -175,8 +178,8 @@ pub(super) async fn check_unused<B: IoBackend>(backend: &B, paths: &[PathBuf], f
         let names = list(backend, path).await?;
         if owner(&names).is_some() || has_superblock(&names) {
             let message = format!(
-                "{} belongs to a node that is not in {}; check the mounts, and list new directories last. If a drive is lost, \
-                 see docs/hardware.md",
+                "{} belongs to a node that is not in {}; check the mounts, and list new directories last. If \
+                 a drive is lost, see docs/hardware.md",
                 path.display(),
                 paths[0].display()
             );

@@ -1,5 +1,5 @@
-//! `flumen expand`: adds shards and data directories to a stopped node. The superblock is written last, so an interrupted
-//! run leaves the node as it was, and the next run starts over.
+//! `flumen expand`: adds shards and data directories to a stopped node. The superblock is written last, so an
+//! interrupted run leaves the node as it was, and the next run starts over.
 
 use super::{
     DataPaths, DriveRecords, discard_extra_shards, drives, failed, journal_specs, lock_node, sync_dir,
@@ -20,7 +20,8 @@ pub struct Expansion {
     pub superblock: Superblock,
 }
 
-/// Raises a node's shard count. Without a count, it adds as many shards for each new directory as the others have on average.
+/// Raises a node's shard count. Without a count, it adds as many shards for each new directory as the others
+/// have on average.
 ///
 /// # Errors
 /// The node is running, a directory is unsuitable or too full, the count is out of range, or a disk fails.
@@ -74,8 +75,8 @@ pub(super) async fn lay_out<B: IoBackend>(
     let least = usize::from(old.shards.max(1)) + data.all().len() - old.layout.directories();
     if usize::from(shards) < least || shards > ShardLayout::SHARDS_MAX {
         let message = format!(
-            "this node cannot have {shards} shards: each data directory needs one, and none can be removed; set shards to a \
-             number from {least} to {}",
+            "this node cannot have {shards} shards: each data directory needs one, and none can be removed; \
+             set shards to a number from {least} to {}",
             ShardLayout::SHARDS_MAX
         );
         return Err(Error::new(Code::InvalidSetting, message));
@@ -94,8 +95,8 @@ pub(super) async fn lay_out<B: IoBackend>(
         let needed = journals.saturating_add(reserve).saturating_add(limits.disk_refuse_bytes);
         if after > before && free[index] < needed {
             let message = format!(
-                "{} has {} MiB free, but needs {} MiB to take its new shards and still accept records; free disk space, or \
-                 configure fewer shards",
+                "{} has {} MiB free, but needs {} MiB to take its new shards and still accept records; free \
+                 disk space, or configure fewer shards",
                 path.display(),
                 free[index] >> 20,
                 needed.div_ceil(1 << 20)

@@ -5,8 +5,8 @@ use flumen_model::{Code, Error, Result};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
-/// A node's data directories, one per drive. It dereferences to the first, which holds the superblock, shard 0 and all
-/// files that belong to no shard.
+/// A node's data directories, one per drive. It dereferences to the first, which holds the superblock, shard
+/// 0 and all files that belong to no shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataPaths(Vec<PathBuf>);
 

@@ -17,7 +17,8 @@ use flumen_model::{Code, Error, NodeId, Result, ShardId};
 /// Formats the empty data directory at an index in place of a lost one, and returns its shards. Idempotent.
 ///
 /// # Errors
-/// The node is running, the directory is not empty, records would be lost without `accepts_loss`, or a disk fails.
+/// The node is running, the directory is not empty, records would be lost without `accepts_loss`, or a disk
+/// fails.
 pub async fn replace_drive<B: IoBackend>(
     backend: &B,
     (data, index): (&DataPaths, usize),
@@ -63,8 +64,8 @@ pub async fn replace_drive<B: IoBackend>(
     Ok(shards)
 }
 
-/// Lets the next start use a data directory again that has failed, or whose replacement the controller has not accepted.
-/// Returns its shards. Idempotent.
+/// Lets the next start use a data directory again that has failed, or whose replacement the controller has
+/// not accepted. Returns its shards. Idempotent.
 ///
 /// # Errors
 /// The node is running, or the directory is unreadable or outdated.
@@ -89,7 +90,8 @@ pub async fn retry_drive<B: IoBackend>(
         let (node, view) = stored_metadata(backend, data, &superblock, limits).await?;
         if shards.iter().any(|shard| view.drive((node, *shard)).generation > mounted) {
             let message = format!(
-                "{} holds an outdated drive, whose replacement the controller has accepted; mount the replacement",
+                "{} holds an outdated drive, whose replacement the controller has accepted; mount the \
+                 replacement",
                 path.display()
             );
             return Err(Error::new(Code::InvalidRequest, message));
@@ -106,7 +108,8 @@ pub async fn retry_drive<B: IoBackend>(
     sync_dir(backend, data).await.map(|()| shards)
 }
 
-/// Lets the next start run without a data directory, and returns its shards. It does not touch that directory. Idempotent.
+/// Lets the next start run without a data directory, and returns its shards. It does not touch that
+/// directory. Idempotent.
 ///
 /// # Errors
 /// The node is running, or its cluster is not finalized.
@@ -117,8 +120,8 @@ pub async fn fail_drive<B: IoBackend>(
     let (_lock, superblock) = lock_node(backend, data).await?;
     check_position(data, index, &superblock)?;
     if !can_run_without_drive(&superblock) {
-        let message = "this node cannot run without a drive, because its upgrade is not finalized; mount an empty drive, and \
-                       run `flumen drive replace`";
+        let message = "this node cannot run without a drive, because its upgrade is not finalized; mount an \
+            empty drive, and run `flumen drive replace`";
         return Err(Error::new(Code::Unsupported, message));
     }
     let generation = DriveRecords::read(backend, data.all()).await?.state(index).generation;

@@ -1,8 +1,9 @@
-//! The check that a node's drives are from the same time. An outdated copy of one has forgotten records and votes.
+//! The check that a node's drives are from the same time. An outdated copy of one has forgotten records and
+//! votes.
 //!
-//! Each further drive and the first one have an empty file `drive-starts.POSITION.GENERATION.COUNT`. A start makes the
-//! first drive's count odd, and then raises both to the next even number, so a crash never looks like an old copy. A
-//! running node repeats that, and so does one that stops.
+//! Each further drive and the first one have an empty file `drive-starts.POSITION.GENERATION.COUNT`. A start
+//! makes the first drive's count odd, and then raises both to the next even number, so a crash never looks
+//! like an old copy. A running node repeats that, and so does one that stops.
 
 use super::drive_records::{DriveRecords, record_failure, record_name};
 use super::{failed, list, sync_dir};
@@ -74,7 +75,8 @@ fn prefix_of(index: usize, generation: u32) -> String {
     record_name(KIND, index, generation) + "."
 }
 
-/// Compares a drive's count with the first drive's, and raises both. The inner error is a failed write to that drive.
+/// Compares a drive's count with the first drive's, and raises both. The inner error is a failed write to
+/// that drive.
 async fn raise<B: IoBackend>(
     backend: &B,
     paths: &[PathBuf],
@@ -159,8 +161,9 @@ async fn count_until<B: IoBackend>(backend: B, paths: Vec<PathBuf>, stop: LocalQ
 
 fn outdated(old: &Path, new: &Path) -> Error {
     let message = format!(
-        "{} is older than {}: the node has run since that copy was made, so it may lack acknowledged records; mount \
-         the current drive. If that is lost, see \"Only an outdated copy of a drive is left\" in docs/hardware.md",
+        "{} is older than {}: the node has run since that copy was made, so it may lack acknowledged \
+         records; mount the current drive. If that is lost, see \"Only an outdated copy of a drive is left\" \
+         in docs/hardware.md",
         old.display(),
         new.display()
     );

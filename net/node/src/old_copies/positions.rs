@@ -19,7 +19,8 @@ pub(super) struct Position {
     pub(super) lsn: U64,
 }
 
-/// The LSNs that a shard's journal has skipped at a start. Only another history can have a position between them.
+/// The LSNs that a shard's journal has skipped at a start. Only another history can have a position between
+/// them.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug)]
 #[repr(C)]
 pub(super) struct Gap {
@@ -67,9 +68,11 @@ pub(super) struct PositionExchange {
     starts: Vec<Vec<Gap>>,
     /// What the other nodes have last reported.
     remembered: PositionsByNode,
-    /// Later reports from before this node's crash. Snapshots of a whole cluster can be behind them, so they only warn.
+    /// Later reports from before this node's crash. Snapshots of a whole cluster can be behind them, so they
+    /// only warn.
     recent: PositionsByNode,
-    /// The nodes that have seen no later state of this one. Only they get its positions, which replace their evidence.
+    /// The nodes that have seen no later state of this one. Only they get its positions, which replace their
+    /// evidence.
     confirmed_by: BTreeSet<NodeId>,
     /// The nodes whose last heartbeat had positions, so that they need no reminder.
     reporting: BTreeSet<NodeId>,

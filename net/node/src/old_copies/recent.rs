@@ -1,5 +1,5 @@
-//! The warning of a copy that is too recent to be refused. It may be one of the snapshots of a whole cluster, which must
-//! start, but it has forgotten writes all the same.
+//! The warning of a copy that is too recent to be refused. It may be one of the snapshots of a whole cluster,
+//! which must start, but it has forgotten writes all the same.
 
 use super::OldCopyCheck;
 use crate::directory::drive_ids;
@@ -61,7 +61,8 @@ impl<'a, B: IoBackend> RecentPositions<'a, B> {
         for drive in check.drives_of(&behind) {
             if self.warned.insert(drive, false).is_none() {
                 tracing::warn!(directory = %paths[drive].display(),
-                    "this directory lacks writes that another node has seen; see \"An old copy of a node\" in docs/operate.md");
+                    "this directory lacks writes that another node has seen; see \"An old copy of a node\" \
+                     in docs/operate.md");
             }
         }
         for (drive, has_marker) in std::mem::take(&mut self.warned) {

@@ -1,5 +1,5 @@
-//! The search for transactions whose marker a repair may have discarded. Only an abort marker hides a transaction's
-//! records, so without it they count as committed.
+//! The search for transactions whose marker a repair may have discarded. Only an abort marker hides a
+//! transaction's records, so without it they count as committed.
 
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
@@ -9,7 +9,8 @@ use flumen_model::node::transactions::{AbortedTransaction, ProducerEpoch};
 use flumen_model::{Offset, ProducerId, RaftGroupId, Result};
 use std::collections::BTreeMap;
 
-/// The remaining records of a transaction that may have been aborted, and that consumers now get as committed.
+/// The remaining records of a transaction that may have been aborted, and that consumers now get as
+/// committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InDoubtTransaction {
     /// Its producer.
@@ -55,7 +56,8 @@ impl MarkerScan {
         }
     }
 
-    /// Notes that a producer's records from an offset on belong to a transaction that has not lost its marker.
+    /// Notes that a producer's records from an offset on belong to a transaction that has not lost its
+    /// marker.
     fn resolve(&mut self, producer: ProducerId, first_offset: Offset) {
         self.in_doubt.entry(producer).and_modify(|all| all.retain(|one| one.from < first_offset));
     }

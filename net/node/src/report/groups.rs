@@ -1,4 +1,5 @@
-//! The consumer groups' part of a core's report: their committed offsets, and the ends of the partitions that they read.
+//! The consumer groups' part of a core's report: their committed offsets, and the ends of the partitions that
+//! they read.
 
 use super::{CoreReport, GroupReport, PartitionEnd};
 use flumen_engine::Shard;
@@ -26,7 +27,8 @@ pub(super) async fn add<B: IoBackend>(
 ) {
     let Some(coordinator) = shard.group_coordinator() else { return };
     let view = shard.view();
-    // Every node has the offsets. Only the coordinator reports them, so a sum over nodes counts each group once.
+    // Every node has the offsets. Only the coordinator reports them, so a sum over nodes counts each group
+    // once.
     if view.is_cluster() && shard.leader_of(RaftGroupId::OFFSETS) != Some(shard.node()) {
         return;
     }

@@ -83,7 +83,8 @@ async fn relay(one: impl Stream, other: impl Stream, seen: &RefCell<Vec<u8>>) {
     join2(copy(&one, &other, seen), copy(&other, &one, seen)).await;
 }
 
-/// Starts a TCP proxy to a node, which may drop TLS connections. Returns its address and all that passes through.
+/// Starts a TCP proxy to a node, which may drop TLS connections. Returns its address and all that passes
+/// through.
 async fn proxy(backend: &MemBackend, to: &MemNode, drops_tls: bool) -> (SocketAddr, Rc<RefCell<Vec<u8>>>) {
     let listener = backend.listen(PRIVATE).await.unwrap();
     let target = to.listener.address();
@@ -242,7 +243,8 @@ fn a_certificate_of_the_same_ca_does_not_make_a_node() {
                 .is_err()
         );
 
-        // A certificate that is also valid for servers is not enough either, nor is the secret of plaintext links.
+        // A certificate that is also valid for servers is not enough either, nor is the secret of plaintext
+        // links.
         let roster = Roster::new(identity(1), secret("shared")).with_security(security(&ca, "shared"));
         let error = introduce(&backend, &roster, two.listener.address()).await.unwrap_err();
         assert!(error.message.contains("peer-secret"), "{error}");

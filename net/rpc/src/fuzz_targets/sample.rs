@@ -63,7 +63,8 @@ use flumen_model::{
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// A number below `end`. It uses a remainder, unlike [`Rng::below`], because the fuzz corpus was generated so.
+/// A number below `end`. It uses a remainder, unlike [`Rng::below`], because the fuzz corpus was generated
+/// so.
 fn below(rng: &mut Rng, end: u64) -> u64 {
     rng.next_u64() % end
 }

@@ -1,9 +1,9 @@
-//! Validation of produced batches on the core of their connection, before they go to a shard. The connection waits for the
-//! result, which keeps its appends in order and delays no other connection's.
+//! Validation of produced batches on the core of their connection, before they go to a shard. The connection
+//! waits for the result, which keeps its appends in order and delays no other connection's.
 //!
-//! A core has three decoders at most: one in each of two lanes, and one that never outlives a time slice. A batch that
-//! exceeds the time limit of the fast lane starts again in the slow lane, so ordinary batches never queue behind a
-//! decompression bomb for long.
+//! A core has three decoders at most: one in each of two lanes, and one that never outlives a time slice. A
+//! batch that exceeds the time limit of the fast lane starts again in the slow lane, so ordinary batches
+//! never queue behind a decompression bomb for long.
 
 use super::{Router, shutting_down};
 use flumen_engine::Shard;
@@ -80,8 +80,8 @@ impl<B: IoBackend> Router<B> {
     /// Refuses a compressed batch that consumers could not read unless its topic has turned that
     /// check off. `shard` is any shard of this core. All other checks are left to the partition's leader.
     ///
-    /// Returns the records without a key in a compressed batch of a compacted topic. The caller must refuse the batch if there
-    /// are any, since the leader does not decompress it.
+    /// Returns the records without a key in a compressed batch of a compacted topic. The caller must refuse
+    /// the batch if there are any, since the leader does not decompress it.
     ///
     /// # Errors
     /// `InvalidBatch`, or the error that the leader would have found first, such as a wrong checksum.

@@ -92,7 +92,10 @@ impl KeySet {
         let unusable = |message: &str| Error::new(Code::AuthenticationFailed, message);
         let document = document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document);
         let document: Document = serde_json::from_slice(document).map_err(|_| {
-            unusable("it is not a JSON object with a list `keys`; use the `jwks_uri` of the provider's configuration")
+            unusable(
+                "it is not a JSON object with a list `keys`; use the `jwks_uri` of the provider's \
+                 configuration",
+            )
         })?;
         let entries = document.keys.into_iter().filter_map(|entry| serde_json::from_value(entry).ok());
         let keys: Vec<Key> = entries.filter_map(Key::from_entry).collect();

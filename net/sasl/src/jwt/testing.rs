@@ -7,7 +7,8 @@ use flumen_model::UnixMillis;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::json;
 
-/// Issues tokens with a key that is derived from a number. Ed25519 signatures are deterministic, as simulation needs.
+/// Issues tokens with a key that is derived from a number. Ed25519 signatures are deterministic, as
+/// simulation needs.
 pub struct TestIssuer {
     id: String,
     key: Ed25519KeyPair,

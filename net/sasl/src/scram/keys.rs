@@ -18,7 +18,8 @@ pub(super) fn sign(mechanism: ScramMechanism, key: &[u8], message: &[u8]) -> Vec
     hmac::sign(&hmac::Key::new(algorithms(mechanism).0, key), message).as_ref().to_vec()
 }
 
-/// HMAC-SHA-256 of a list of byte strings. Their lengths are hashed too, so that different lists never collide.
+/// HMAC-SHA-256 of a list of byte strings. Their lengths are hashed too, so that different lists never
+/// collide.
 pub(crate) fn keyed_hash(secret: &[u8; 32], parts: &[&[u8]]) -> [u8; 32] {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret));
     for part in parts {
@@ -91,8 +92,8 @@ pub fn credential_from_salted_password(
     Ok(derive(mechanism, salted, salt, iterations))
 }
 
-/// The stand-in for an unknown user's credential, which no password matches. Its salt is the same on every node and
-/// in every attempt, like a real one, and cannot be predicted without the cluster's secret.
+/// The stand-in for an unknown user's credential, which no password matches. Its salt is the same on every
+/// node and in every attempt, like a real one, and cannot be predicted without the cluster's secret.
 pub fn decoy_credential(mechanism: ScramMechanism, secret: &[u8; 32], user: &str) -> ScramCredential {
     let salt = keyed_hash(secret, &[b"decoy salt", &[mechanism.number()], user.as_bytes()]);
     let key = vec![0; mechanism.key_bytes()];

@@ -72,7 +72,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
         let (id, number) = match request {
             AbortTransaction::Id(id) => {
                 let number = self.state_of(&id)?.ongoing.as_ref().map(|ongoing| ongoing.number);
-                let message = "the transactional id has no ongoing transaction, and one that has ended cannot be aborted";
+                let message = "the transactional id has no ongoing transaction, and one that has ended \
+                    cannot be aborted";
                 (id.into(), number.ok_or_else(|| Error::new(Code::InvalidTransactionState, message))?)
             }
             AbortTransaction::Number(number) => {

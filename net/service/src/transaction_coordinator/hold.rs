@@ -1,6 +1,6 @@
-//! The hold on markers, with which a backup gets a consistent cut. During a hold, the backup takes a snapshot of the
-//! coordinator, and then of the partitions. A transaction that is decided in the first has all its records in the
-//! others, and no other transaction has a marker in any.
+//! The hold on markers, with which a backup gets a consistent cut. During a hold, the backup takes a snapshot
+//! of the coordinator, and then of the partitions. A transaction that is decided in the first has all its
+//! records in the others, and no other transaction has a marker in any.
 
 use super::TransactionCoordinator;
 use flumen_io::local::{Notify, timeout};

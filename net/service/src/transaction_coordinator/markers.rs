@@ -1,5 +1,5 @@
-//! The sending of markers. Each decided transaction has a task that retries until all its partitions have their
-//! marker. Only committed decisions get here, so a deposed coordinator can at most repeat a marker.
+//! The sending of markers. Each decided transaction has a task that retries until all its partitions have
+//! their marker. Only committed decisions get here, so a deposed coordinator can at most repeat a marker.
 
 use super::TransactionCoordinator;
 use flumen_engine::transactions::{DecidedTransaction, TransactionalId};
@@ -164,7 +164,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
                 });
             let Some((raft_group, write)) = pending else { return Ok(()) };
             if timeout(backend, until.since(backend.now()), write.changed.notified()).await.is_err() {
-                let message = "the marker of an earlier transaction is not written yet; check that the partition has a leader, and retry";
+                let message = "the marker of an earlier transaction is not written yet; check that the \
+                    partition has a leader, and retry";
                 return Err(self
                     .shard
                     .partition_name(raft_group)

@@ -1,5 +1,5 @@
-//! The coordinator's timers: it aborts transactions after their timeout, resumes markers after a failover, records
-//! finished transactions, and deletes unused transactional ids.
+//! The coordinator's timers: it aborts transactions after their timeout, resumes markers after a failover,
+//! records finished transactions, and deletes unused transactional ids.
 
 use super::TransactionCoordinator;
 use flumen_engine::transactions::{Action, EarlyExpiry, TransactionalId, Transactions};
@@ -16,8 +16,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The core is yielded after this many ids, and at most this many changes are in flight.
 const SLICE: usize = 256;
 
-/// When each transaction that has been seen times out, and whether its age is accounted for. The cluster's time is
-/// unknown for a moment after a start.
+/// When each transaction that has been seen times out, and whether its age is accounted for. The cluster's
+/// time is unknown for a moment after a start.
 type Deadlines = BTreeMap<TransactionNumber, (Mono, bool)>;
 
 impl<B: IoBackend> TransactionCoordinator<B> {
@@ -69,7 +69,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
     ) -> Option<Action> {
         let now = self.shard.backend().now();
         for transaction in state.transactions() {
-            // The wall clock is read once, so that a later jump neither aborts a transaction nor keeps it open.
+            // The wall clock is read once, so that a later jump neither aborts a transaction nor keeps it
+            // open.
             let after =
                 |age_ms| now.plus(Duration::from_millis(u64::from(state.timeout_ms).saturating_sub(age_ms)));
             let mut deadline = earlier.get(&transaction.number).copied().unwrap_or((after(0), false));

@@ -1,5 +1,5 @@
-//! Verification of a peer's server certificate: its chain, but not its name. Peers are often reached at addresses
-//! that their certificates do not list, and they prove the cluster's secret inside the TLS session.
+//! Verification of a peer's server certificate: its chain, but not its name. Peers are often reached at
+//! addresses that their certificates do not list, and they prove the cluster's secret inside the TLS session.
 
 use super::revocation::Revocations;
 use crate::provider::provider;

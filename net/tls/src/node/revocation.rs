@@ -1,5 +1,6 @@
-//! Certificate revocation lists (CRLs), which rustls' webpki parses and searches. Each list's signature is verified
-//! once, when it is loaded, so that a bad list changes nothing and a core can check its open connections cheaply.
+//! Certificate revocation lists (CRLs), which rustls' webpki parses and searches. Each list's signature is
+//! verified once, when it is loaded, so that a bad list changes nothing and a core can check its open
+//! connections cheaply.
 
 use crate::certificate::{Certificate, CertificateId};
 use crate::identity::issuers_of;
@@ -54,13 +55,15 @@ impl Revocations {
                 "is of version 1; create one of version 2, for example with `crlnumber` in openssl.cnf",
             ),
             Some(_) => refuse(&format!(
-                "is not supported ({error:?}); use a complete, direct list with a CRL number and a next update"
+                "is not supported ({error:?}); use a complete, direct list with a CRL number and a next \
+                 update"
             )),
         })?;
         let mut named = self.cas.iter().filter(|ca| ca.info.subject == issuer).peekable();
         if named.peek().is_none() {
             return Err(refuse(
-                "is from a CA that is in no CA file; append that CA's certificate to the CA file or to the list",
+                "is from a CA that is in no CA file; append that CA's certificate to the CA file or to the \
+                 list",
             ));
         }
         if !named.any(|ca| is_signed_by(&list, ca)) {

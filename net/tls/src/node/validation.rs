@@ -1,5 +1,5 @@
-//! Checks of a node's own certificate, so that a mistake is reported when the files are loaded and not in every
-//! client's handshake.
+//! Checks of a node's own certificate, so that a mistake is reported when the files are loaded and not in
+//! every client's handshake.
 
 use super::peer_verifier::PeerVerifier;
 use crate::certificate::{Certificate, format_time};
@@ -34,8 +34,8 @@ pub(super) fn check_server_use(
         Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
             let top = identity.issuers.last().unwrap_or(&identity.leaf);
             Err(certificate.error(format_args!(
-                "the certificate chain is wrong or incomplete: it ends at the issuer \"{}\", which is not in {}; \
-                 append the missing intermediate certificates to {}, or add the issuing CA to {1}",
+                "the certificate chain is wrong or incomplete: it ends at the issuer \"{}\", which is not in \
+                 {}; append the missing intermediate certificates to {}, or add the issuing CA to {1}",
                 top.info.issuer, ca.name, certificate.name
             )))
         }
@@ -63,8 +63,8 @@ pub(super) fn check_names(leaf: &Certificate, file: &str, hosts: &[&str]) -> Res
     };
     let kind = if host.parse::<IpAddr>().is_ok() { "IP" } else { "DNS" };
     Err(tls_error(format!(
-        "the certificate in {file} is not valid for {host}: {cause}; advertise a name that it lists, or reissue it \
-         with `flumen security cert DIR --host HOST --alt-names {host}` or at your CA with \
+        "the certificate in {file} is not valid for {host}: {cause}; advertise a name that it lists, or \
+         reissue it with `flumen security cert DIR --host HOST --alt-names {host}` or at your CA with \
          subjectAltName={kind}:{host}"
     )))
 }

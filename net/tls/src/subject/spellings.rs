@@ -1,5 +1,5 @@
-//! Subjects as openssl and keytool print them. Their output leaves the order of the attributes and the string types
-//! open, so one spelling can stand for several subjects.
+//! Subjects as openssl and keytool print them. Their output leaves the order of the attributes and the string
+//! types open, so one spelling can stand for several subjects.
 
 use super::{KEYWORDS, escape};
 use flumen_model::hex;
@@ -42,7 +42,8 @@ struct Attribute<'a> {
     is_encoded: bool,
 }
 
-/// The subjects in RFC 2253 form that a text may stand for. Empty if it is not a subject, or has an unknown attribute.
+/// The subjects in RFC 2253 form that a text may stand for. Empty if it is not a subject, or has an unknown
+/// attribute.
 pub fn subjects_spelled(text: &str) -> BTreeSet<String> {
     let name = ["subject=", "Subject:", "Owner:"]
         .iter()

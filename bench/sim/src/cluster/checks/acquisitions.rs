@@ -47,7 +47,8 @@ struct Record {
 pub(in crate::cluster) struct Acquisitions {
     deliveries_max: u8,
     lock: Duration,
-    /// Jobs wait for their key or due time. So they overtake each other, and a new leader counts only released deliveries.
+    /// Jobs wait for their key or due time. So they overtake each other, and a new leader counts only
+    /// released deliveries.
     pub(in crate::cluster) holds_jobs: bool,
     acked: BTreeSet<u64>,
     records: BTreeMap<u64, Record>,

@@ -63,7 +63,8 @@ impl Disks {
         }
     }
 
-    /// Whether a segment holds the batch durably. An ack can be delayed until the journal has been overwritten.
+    /// Whether a segment holds the batch durably. An ack can be delayed until the journal has been
+    /// overwritten.
     pub(in crate::cluster) fn has_in_segment(world: &MemWorld, name: BatchName) -> bool {
         let segments = world
             .files()

@@ -1,10 +1,10 @@
-//! The times at which nodes applied each version of the security tables. From then on, a user whose rights that
-//! version lacks must get nothing new from the node.
+//! The times at which nodes applied each version of the security tables. From then on, a user whose rights
+//! that version lacks must get nothing new from the node.
 
 use std::collections::BTreeMap;
 
-/// A node's index, and the time at which its process started. A new process counts separately, because a power
-/// loss may take a change from a node that had applied it before its own copy was durable.
+/// A node's index, and the time at which its process started. A new process counts separately, because a
+/// power loss may take a change from a node that had applied it before its own copy was durable.
 pub(in crate::cluster) type Process = (usize, u64);
 
 /// What the nodes have reported.

@@ -1,5 +1,5 @@
-//! The checks of the compacted topic on copies of the disks. A copy shows what a node would find if it crashed
-//! now, and the original is not disturbed.
+//! The checks of the compacted topic on copies of the disks. A copy shows what a node would find if it
+//! crashed now, and the original is not disturbed.
 
 use super::{CompactedTopic, TOPIC};
 use crate::cluster::checks::newest_checkpoint;
@@ -93,8 +93,8 @@ impl CompactedTopic {
         replicas
     }
 
-    /// A follower deletes segments once a trim is committed. After a crash it lists them again, until it learns
-    /// the commit index.
+    /// A follower deletes segments once a trim is committed. After a crash it lists them again, until it
+    /// learns the commit index.
     fn is_being_trimmed(&self, replica: &StoredReplica, disk: &MemWorld) -> bool {
         let trimmed = replica.log_start.0 + 1..=self.history.borrow().trim_requested;
         let files = self.segment_files(disk);
@@ -143,8 +143,8 @@ impl CompactedTopic {
         }
     }
 
-    /// Corrupts the newest checkpoint in a copy of the disk. The checkpoint before it must name only files that
-    /// exist.
+    /// Corrupts the newest checkpoint in a copy of the disk. The checkpoint before it must name only files
+    /// that exist.
     fn check_previous_checkpoint(&self, original: &MemWorld, replica: &StoredReplica) {
         let Some((path, position)) = newest_checkpoint(original, replica.raft_group) else { return };
         let disk = original.copy();

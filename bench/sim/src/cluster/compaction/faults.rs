@@ -1,4 +1,5 @@
-//! The faults that aim at compaction: crashes inside a pass, and corruption of the compacted topic's segments.
+//! The faults that aim at compaction: crashes inside a pass, and corruption of the compacted topic's
+//! segments.
 
 use super::disks::SegmentFile;
 use super::writer::Writer;
@@ -60,8 +61,8 @@ impl CompactedTopic {
         self.count("segments corrupted", 1);
     }
 
-    /// Writes a few batches and crashes the only node at a step of the passes that follow, one step later each
-    /// time, until the passes end before that step. A step is a write, an fsync, a rename or a removal.
+    /// Writes a few batches and crashes the only node at a step of the passes that follow, one step later
+    /// each time, until the passes end before that step. A step is a write, an fsync, a rename or a removal.
     pub(super) async fn crash_at_each_step(self: &Rc<Self>) {
         let sim_node = &self.context.sim_nodes[0];
         let mut writer = Writer::new(self);

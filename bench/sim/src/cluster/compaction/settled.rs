@@ -105,7 +105,8 @@ impl CompactedTopic {
                     let expected = expected.len();
                     let replica = describe(&replica);
                     return Err(format!(
-                        "node {node} has {stored} records instead of {expected}, among them {extra:?}: {replica}"
+                        "node {node} has {stored} records instead of {expected}, among them {extra:?}: \
+                         {replica}"
                     ));
                 }
                 settled.push(replica);

@@ -30,7 +30,8 @@ pub(super) struct Writer {
     topic: Rc<CompactedTopic>,
     client: PartitionClient,
     rng: Rng,
-    /// The next sequence of each producer. The second writes so rarely that compaction removes all its batches.
+    /// The next sequence of each producer. The second writes so rarely that compaction removes all its
+    /// batches.
     producers: [Option<Sequence>; 2],
     /// The keys in use. A key that leaves this list is never written again.
     keys: Vec<u64>,

@@ -178,7 +178,8 @@ impl Operator {
         Ok(())
     }
 
-    /// Runs the snapshot of the first node in another network, with a forced recovery if it is part of a cluster.
+    /// Runs the snapshot of the first node in another network, with a forced recovery if it is part of a
+    /// cluster.
     async fn run_clone(&mut self) -> Outcome {
         let backend = self.site.backend.clone();
         let size = self.site.machines.len();

@@ -107,7 +107,8 @@ impl Site {
         Ok(serde_json::from_str(&reply.json).expect("it is JSON"))
     }
 
-    /// The report of each tiered partition. A removed node reaches no leader, and does not exit in this scenario.
+    /// The report of each tiered partition. A removed node reaches no leader, and does not exit in this
+    /// scenario.
     pub(super) async fn tier_reports(&self) -> Value {
         for (number, machine) in self.numbers().zip(&self.machines) {
             let node = Site::new(&self.backend, vec![machine.clone()], number, self.size);
@@ -168,8 +169,8 @@ impl Site {
         None
     }
 
-    /// Stops a node, mounts a drive from the shelf or none, runs a command, and starts the node. If the command refuses,
-    /// the operator mounts the previous drive again.
+    /// Stops a node, mounts a drive from the shelf or none, runs a command, and starts the node. If the
+    /// command refuses, the operator mounts the previous drive again.
     pub(super) async fn swap_drive(
         &self,
         node: usize,

@@ -1,4 +1,5 @@
-//! The check of key order, by deliveries and by their effects, and of due times. A delivery can precede the producer's ack, so it runs on the whole history.
+//! The check of key order, by deliveries and by their effects, and of due times. A delivery can precede the
+//! producer's ack, so it runs on the whole history.
 
 use crate::oracle::{Invariant, Violation};
 use flumen_io::Mono;

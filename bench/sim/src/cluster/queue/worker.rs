@@ -83,7 +83,8 @@ impl Worker {
         self.queue.busy.update(|busy| busy - 1);
     }
 
-    /// Runs the held jobs. Some take long enough for a change of the leader, which the worker does not notice.
+    /// Runs the held jobs. Some take long enough for a change of the leader, which the worker does not
+    /// notice.
     async fn work(&mut self) {
         let is_slow = self.queue.has_keys && self.rng.one_in(if self.number == 0 { 2 } else { 20 });
         let time = if is_slow { LOCK * 3 / 4 } else { Duration::from_millis(self.rng.skewed(1, 30)) };
@@ -195,7 +196,10 @@ impl Worker {
                 {
                     queue.context.report(
                         Invariant::QueueLosesNothing,
-                        format!("{QUEUE}: offset {offset} is acquired, but its record is missing from the response"),
+                        format!(
+                            "{QUEUE}: offset {offset} is acquired, but its record is missing from the \
+                             response"
+                        ),
                     );
                 }
             }

@@ -86,8 +86,8 @@ impl Admin {
         }
     }
 
-    /// Creates the tenants' topic and the outsider, and makes all nodes enforce: on preformatted disks they start
-    /// by observing. Returns the topic's partitions.
+    /// Creates the tenants' topic and the outsider, and makes all nodes enforce: on preformatted disks they
+    /// start by observing. Returns the topic's partitions.
     pub(super) async fn prepare_cluster(&mut self) -> Option<Vec<PartitionMetadata>> {
         let context = self.context.clone();
         let create = CreateTopicRequest { name: TOPIC.into(), partitions: 2, settings: Vec::new() };

@@ -1,5 +1,5 @@
-//! A tenant's clients, one for each way to read or write. Unlike real clients, they keep trying after a denial,
-//! mostly on the same connection. Every record holds the time of its creation.
+//! A tenant's clients, one for each way to read or write. Unlike real clients, they keep trying after a
+//! denial, mostly on the same connection. Every record holds the time of its creation.
 
 use super::{READ_PARTITION, SharedTopic, TOPIC, WRITE_PARTITION};
 use crate::cluster::context::ClusterContext;
@@ -149,8 +149,8 @@ impl Tenant {
             (Attempt::Served(created_at), Some(revoked_at)) if *created_at > revoked_at => {
                 let late = Duration::from_nanos(created_at - revoked_at);
                 let what = format!(
-                    "node {node} serves {activity:?} of {name} with a record created {late:?} after it applied \
-                     the revocation"
+                    "node {node} serves {activity:?} of {name} with a record created {late:?} after it \
+                     applied the revocation"
                 );
                 context.report(Invariant::RevocationHolds, what);
             }

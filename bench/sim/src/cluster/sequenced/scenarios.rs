@@ -54,7 +54,8 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 5] = [
                 fault(FaultKind::Power, 0, rng.between(100, 199), 150),
                 fault(FaultKind::CutFromPeers, 2, 101, 5_000),
             ];
-            // The node that was cut off must stay behind until the one that has all records is cut off in its place.
+            // The node that was cut off must stay behind until the one that has all records is cut off in its
+            // place.
             plan.faults[1].duration = plan.faults[2].after + Duration::from_millis(100);
         },
     ),

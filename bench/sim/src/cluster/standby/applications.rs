@@ -1,5 +1,5 @@
-//! Consumers at a mirror's source, and the check that each kind continues on the promoted copy where it would have at the
-//! source. Both sides have the same records at the same offsets, so it then gets the same ones.
+//! Consumers at a mirror's source, and the check that each kind continues on the promoted copy where it would
+//! have at the source. Both sides have the same records at the same offsets, so it then gets the same ones.
 
 use super::reader::{SiteReader, TOPICS, call, exchange};
 use crate::cluster::context::ClusterContext;

@@ -93,7 +93,8 @@ impl TransactionalTopic {
         }
     }
 
-    /// Takes incremental backups, some of which lose power. After each run, the last complete one must restore.
+    /// Takes incremental backups, some of which lose power. After each run, the last complete one must
+    /// restore.
     pub(super) async fn check_backups(self: Rc<Self>) {
         let context = &self.context;
         let plan = &self.context.plan;

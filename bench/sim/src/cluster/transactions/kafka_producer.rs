@@ -19,8 +19,8 @@ use std::rc::Rc;
 const COORDINATOR: usize = PARTITIONS as usize;
 /// `INVALID_PRODUCER_EPOCH` and `PRODUCER_FENCED`.
 const FENCED: [i16; 2] = [47, codes::PRODUCER_FENCED];
-/// Kafka's errors for an unknown partition, a missing leader or coordinator, a timeout, too few replicas, a concurrent
-/// transaction and a full disk.
+/// Kafka's errors for an unknown partition, a missing leader or coordinator, a timeout, too few replicas, a
+/// concurrent transaction and a full disk.
 const RETRIABLE: [i16; 11] = [3, 5, 6, 7, 14, 15, 16, 19, 20, 56, 100];
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 

@@ -21,7 +21,8 @@ impl TransactionalTopic {
             self.set_fate(index, Fate::InDoubt);
             if let Some(offset) = self.append(&mut client, &records).await {
                 self.note_stored(index, 0, partition, offset);
-                // The batch is required once a consumer has read it. `sequenced` checks the memory acks themselves.
+                // The batch is required once a consumer has read it. `sequenced` checks the memory acks
+                // themselves.
                 match self.plan.acks_from_memory() {
                     true => self.progress[writer].acked_at.set(self.context.backend.now().0),
                     false => self.set_fate(index, Fate::Committed),

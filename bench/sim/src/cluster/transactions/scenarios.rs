@@ -179,7 +179,8 @@ pub(in crate::cluster) const SCENARIOS: [ClusterScenario; 5] = [
     ),
 ];
 
-/// Adds the topic, and removes most of the other workload. The committer stays, since it finds the coordinator.
+/// Adds the topic, and removes most of the other workload. The committer stays, since it finds the
+/// coordinator.
 pub(in crate::cluster) fn add_topic<'p>(rng: &mut Rng, plan: &'p mut ClusterPlan) -> &'p mut TransactionPlan {
     plan.partitions = 1;
     plan.producers = 0;

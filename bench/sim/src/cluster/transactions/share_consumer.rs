@@ -1,5 +1,5 @@
-//! A Kafka share consumer of one partition. As a queue's worker, it copies each job to the output topic before it
-//! accepts the job, so that every job is in one of the two at any moment.
+//! A Kafka share consumer of one partition. As a queue's worker, it copies each job to the output topic
+//! before it accepts the job, so that every job is in one of the two at any moment.
 
 use super::reader::records;
 use super::{OUTPUT, TOPIC, TransactionalTopic, record_id};
@@ -81,7 +81,8 @@ impl ShareConsumer {
         }
     }
 
-    /// Acquires, processes and accepts records once. After a failure, it closes its session, which releases them.
+    /// Acquires, processes and accepts records once. After a failure, it closes its session, which releases
+    /// them.
     pub(super) async fn poll(&mut self, records_max: i32) {
         if self.try_poll(records_max).await.is_none() {
             self.session = None;

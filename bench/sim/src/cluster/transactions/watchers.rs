@@ -35,7 +35,8 @@ impl TransactionalTopic {
                 first_open.filter(|index| *index < finished[self.history.borrow().0[*index].writer]);
             if stable < highest || hanging.is_some() {
                 let what = format!(
-                    "partition {partition} is stable to {stable} after {highest}; the finished transaction there: {hanging:?}"
+                    "partition {partition} is stable to {stable} after {highest}; the finished transaction \
+                     there: {hanging:?}"
                 );
                 self.report(Invariant::LastStableOffsetAdvances, &what);
             }

@@ -1,4 +1,5 @@
-//! An application with a transactional Kafka producer. Some of its requests arrive twice, or after their transaction.
+//! An application with a transactional Kafka producer. Some of its requests arrive twice, or after their
+//! transaction.
 
 use super::kafka_producer::{Fenced, KafkaProducer};
 use super::{PARTITIONS, TransactionalTopic};

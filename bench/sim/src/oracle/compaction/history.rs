@@ -137,7 +137,8 @@ impl History {
         std::iter::successors(previous(&offset), previous)
     }
 
-    /// Checks that a missing record is old enough to be removed, and is not its key's latest value below `end`.
+    /// Checks that a missing record is old enough to be removed, and is not its key's latest value below
+    /// `end`.
     pub(super) fn check_missing(&self, offset: u64, end: u64, now: u64) -> Result<(), Violation> {
         let is_latest = self.successors(offset, end).next().is_none();
         if is_latest && self.is_value(offset) {
@@ -156,8 +157,8 @@ impl History {
         Ok(())
     }
 
-    /// Checks that the batches hold only what was sent, in order. Returns the offsets of their records, and the
-    /// range that the batches span.
+    /// Checks that the batches hold only what was sent, in order. Returns the offsets of their records, and
+    /// the range that the batches span.
     pub(super) fn check_batches(&self, run: &[u8]) -> Result<(Vec<u64>, Range<u64>), Violation> {
         let mut offsets = Vec::new();
         let mut span = None::<Range<u64>>;

@@ -1,4 +1,5 @@
-//! A member's requests in Kafka's classic group protocol. The single-node and the cluster workload both send them.
+//! A member's requests in Kafka's classic group protocol. The single-node and the cluster workload both send
+//! them.
 
 use super::{Dialect, KafkaClient, by_topic, text, topic_name};
 use crate::oracle::{Credentials, PartitionName};

@@ -65,7 +65,8 @@ where
     Box::new(move |backend| Box::pin(main(backend)))
 }
 
-/// Declares one test per contract function for a backend. `$fixtures` returns the fixtures to run each test on.
+/// Declares one test per contract function for a backend. `$fixtures` returns the fixtures to run each test
+/// on.
 macro_rules! contract {
     ($fixtures:path: $($module:ident :: { $($test:ident),* $(,)? })*) => {
         $(mod $module {

@@ -1,5 +1,5 @@
-//! The non-durable versions of one page of a simulated file. Each sector has its own history, but a version covers
-//! all sectors that one write touched, so that writing and flushing a whole page copies it only once.
+//! The non-durable versions of one page of a simulated file. Each sector has its own history, but a version
+//! covers all sectors that one write touched, so that writing and flushing a whole page copies it only once.
 
 use super::{LOST, PAGE_BYTES, Page, SECTOR_BYTES, SECTORS_PER_PAGE};
 use std::ops::Range;

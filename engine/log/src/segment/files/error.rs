@@ -1,5 +1,5 @@
-//! The errors of segment file operations. A failed read is either corruption or a transient resource shortage,
-//! and a failed write is either a full disk or a device failure.
+//! The errors of segment file operations. A failed read is either corruption or a transient resource
+//! shortage, and a failed write is either a full disk or a device failure.
 
 use crate::shortage::{Shortage, ShortageError};
 use flumen_model::{Code, Error};

@@ -1,4 +1,5 @@
-//! The summary of abort markers that each chunk and segment has, so that a fetch reads only those that matter.
+//! The summary of abort markers that each chunk and segment has, so that a fetch reads only those that
+//! matter.
 
 use flumen_model::node::transactions::AbortedTransaction;
 

@@ -150,8 +150,8 @@ impl ActiveSegment {
         (pending - pending % BLOCK) as usize
     }
 
-    /// Consumes and checksums the whole blocks, which are on disk or being written. They consist of the tail and of
-    /// the batches that were placed after it.
+    /// Consumes and checksums the whole blocks, which are on disk or being written. They consist of the tail
+    /// and of the batches that were placed after it.
     pub(crate) fn take<'a>(&mut self, partition_seed: u32, batches: impl Iterator<Item = &'a BatchRef>) {
         let seed = SegmentSeed::new(partition_seed, self.base_offset);
         let end = self.bytes - self.bytes % BLOCK;

@@ -14,9 +14,9 @@ use flumen_model::{Offset, Result};
 use std::ops::Range;
 
 impl<B: IoBackend> Segments<B> {
-    /// The aborted transactions that overlap the result of a read, ordered by first offset. The batches must be
-    /// below the last stable offset. The list may be incomplete if a marker was trimmed or compacted away since
-    /// they were read; the caller must check that.
+    /// The aborted transactions that overlap the result of a read, ordered by first offset. The batches must
+    /// be below the last stable offset. The list may be incomplete if a marker was trimmed or compacted away
+    /// since they were read; the caller must check that.
     ///
     /// # Errors
     /// As [`Segments::read`].
@@ -47,8 +47,8 @@ impl<B: IoBackend> Segments<B> {
         Ok(aborted)
     }
 
-    /// The next offsets from `from` on that may have the abort marker of a transaction that begins below `end`.
-    /// `None` if only the cache can have one.
+    /// The next offsets from `from` on that may have the abort marker of a transaction that begins below
+    /// `end`. `None` if only the cache can have one.
     async fn next_chunk_with_aborts(
         &self,
         backend: &B,

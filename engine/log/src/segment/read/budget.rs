@@ -1,5 +1,5 @@
-//! The read budget: a limit on the disk reads that one kind of reader has in flight on a shard. The device's scheduler may
-//! allow less. Reads from memory are not counted.
+//! The read budget: a limit on the disk reads that one kind of reader has in flight on a shard. The device's
+//! scheduler may allow less. Reads from memory are not counted.
 
 use crate::semaphore::{Permit, Semaphore};
 
@@ -29,8 +29,8 @@ impl ReadBudget {
         ReadBudget { backs_off: false, ..ReadBudget::new(request_bytes, request_bytes) }
     }
 
-    /// A budget of one request at a time, in the idle I/O priority class. It must not be shared, and the scheduler does
-    /// not count it, since other readers would wait for as long as the disk is busy.
+    /// A budget of one request at a time, in the idle I/O priority class. It must not be shared, and the
+    /// scheduler does not count it, since other readers would wait for as long as the disk is busy.
     pub fn idle(request_bytes: usize) -> ReadBudget {
         ReadBudget { is_idle: true, ..ReadBudget::new(request_bytes, request_bytes) }
     }

@@ -1,5 +1,5 @@
-//! A sequential reader of one segment. It reads whole chunks into one buffer, so that no batch spans two, and then returns
-//! the tail from memory. It never returns bytes of a chunk that fails its checksum.
+//! A sequential reader of one segment. It reads whole chunks into one buffer, so that no batch spans two, and
+//! then returns the tail from memory. It never returns bytes of a chunk that fails its checksum.
 
 use crate::segment::files::{Checked, FileKind, ReadFault};
 use crate::segment::format::seed::SegmentSeed;
@@ -52,8 +52,8 @@ pub(crate) struct SegmentReader<'a, B: IoBackend> {
 }
 
 impl<'a, B: IoBackend> SegmentReader<'a, B> {
-    /// Creates a reader at the batch at `position` that expects to read about `bytes`. A long read gets one more chunk,
-    /// for the bytes that precede the first requested batch.
+    /// Creates a reader at the batch at `position` that expects to read about `bytes`. A long read gets one
+    /// more chunk, for the bytes that precede the first requested batch.
     pub(crate) fn new(
         segments: &'a Segments<B>,
         backend: &'a B,
@@ -87,8 +87,8 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
         declared_bytes(self.buffer.from(self.position)).unwrap_or(1)
     }
 
-    /// Returns the next bytes, or `None` at the end. They are whole batches, unless one is malformed or continues in the
-    /// tail. The reader must not be used after an error.
+    /// Returns the next bytes, or `None` at the end. They are whole batches, unless one is malformed or
+    /// continues in the tail. The reader must not be used after an error.
     pub(crate) async fn next(&mut self) -> Checked<Option<Bytes>> {
         let disk_bytes = self.view.disk_bytes();
         while self.position < disk_bytes {
@@ -109,7 +109,8 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
         Ok((!tail.is_empty()).then_some(tail))
     }
 
-    /// The end of the next buffer. It completes the next batch, and leaves out a large one that it would only start.
+    /// The end of the next buffer. It completes the next batch, and leaves out a large one that it would only
+    /// start.
     async fn plan_end(&self) -> Checked<u64> {
         let mut end = self.expected_end.min(self.position + READ_BUFFER_BYTES as u64 + CHUNK);
         if (self.buffer.end() + CHUNK..self.view.disk_bytes()).contains(&end) {
@@ -174,7 +175,8 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
         file.read_into(buf, blocks.clone(), position).await
     }
 
-    /// Returns the size of the intact chunks at the start of `chunks`, of which `read` bytes came from the file.
+    /// Returns the size of the intact chunks at the start of `chunks`, of which `read` bytes came from the
+    /// file.
     async fn verify(&mut self, chunks: &[u8], read: usize, position: u64) -> usize {
         // Let the reads that have waited for this one reach the device first.
         self.backend.yield_now().await;

@@ -39,8 +39,8 @@ pub(crate) struct BatchSplitter {
 /// The range of a batch's length field, which counts the bytes after it (see [`flumen_model::batch`]).
 const LENGTH_AT: std::ops::Range<usize> = 8..12;
 
-/// The size that the batch at the start of `bytes` declares. If no batch can have it, that of a header, which the splitter
-/// rejects.
+/// The size that the batch at the start of `bytes` declares. If no batch can have it, that of a header, which
+/// the splitter rejects.
 pub(super) fn declared_bytes(bytes: &[u8]) -> Option<usize> {
     let total = LENGTH_AT.end + u32::from_be_bytes(bytes.get(LENGTH_AT)?.try_into().ok()?) as usize;
     Some(if total > BATCH_BYTES_HARD_MAX { BATCH_HEADER_BYTES } else { total.max(BATCH_HEADER_BYTES) })

@@ -40,7 +40,8 @@ impl<B: IoBackend> Segments<B> {
         self.find_batch(backend, budget, from, &|max_timestamp| max_timestamp >= timestamp.0).await
     }
 
-    /// As [`Segments::offset_for_time`], but a batch without a timestamp is a match too, since it never expires.
+    /// As [`Segments::offset_for_time`], but a batch without a timestamp is a match too, since it never
+    /// expires.
     ///
     /// # Errors
     /// `Corrupt` when the index or a batch header is corrupt.

@@ -22,7 +22,8 @@ impl<B: IoBackend> Segments<B> {
     /// Deletes the files of a segment that is no longer listed.
     pub(in crate::segment) async fn delete_files(&self, backend: &B, segment: SegmentId) -> Result<()> {
         self.spec.open_files.forget(self.owner, segment);
-        // A path is used only under the write lock, because it may belong to a new replica once this one is retired.
+        // A path is used only under the write lock, because it may belong to a new replica once this one is
+        // retired.
         let lock = async || Some(self.write_lock.acquire(1).await).filter(|_| !self.inner().retired);
         // The index is deleted last: an index without its data file is harmless, whereas a data file
         // without its index needs a repair.
@@ -50,7 +51,8 @@ pub(super) async fn remove_file<B: IoBackend>(
     remove_guarded(backend, files, path, pace, &async || Some(())).await
 }
 
-/// Holds the result of `guard` while it uses the path, but not during the pauses. `None` cancels the deletion.
+/// Holds the result of `guard` while it uses the path, but not during the pauses. `None` cancels the
+/// deletion.
 async fn remove_guarded<B: IoBackend, G>(
     backend: &B,
     files: &OpenFiles<B>,

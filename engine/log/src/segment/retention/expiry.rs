@@ -1,4 +1,5 @@
-//! The segments that retention may delete, by age and by size. Records without a timestamp never expire by age.
+//! The segments that retention may delete, by age and by size. Records without a timestamp never expire by
+//! age.
 
 use crate::segment::segments::Segments;
 use flumen_io::IoBackend;

@@ -49,7 +49,8 @@ impl<B: IoBackend> Segments<B> {
         Ok(())
     }
 
-    /// Repeats a [`Segments::remove_orphans`] that could not tell orphans from the files of a running backfill.
+    /// Repeats a [`Segments::remove_orphans`] that could not tell orphans from the files of a running
+    /// backfill.
     pub async fn remove_postponed_orphans(&self, backend: &B) -> Result<()> {
         match self.staging().has_postponed_orphans.take() {
             true => self.remove_orphans(backend).await,

@@ -1,5 +1,6 @@
-//! The pace at which files are deleted. On a filesystem that discards freed blocks, a durable write waits for the
-//! whole discard, about 1 ms per MiB. So all shards of a device share one rate, and free space in small steps.
+//! The pace at which files are deleted. On a filesystem that discards freed blocks, a durable write waits for
+//! the whole discard, about 1 ms per MiB. So all shards of a device share one rate, and free space in small
+//! steps.
 
 use crate::DeviceLoad;
 use crate::semaphore::{Permit, Semaphore};
@@ -54,7 +55,8 @@ impl DeletionPacer {
         self.limit.set(limit);
     }
 
-    /// Waits until the shard deletes no other file. That bounds the open files, and how far ahead steps are reserved.
+    /// Waits until the shard deletes no other file. That bounds the open files, and how far ahead steps are
+    /// reserved.
     pub(super) async fn begin_file(&self) -> Permit {
         self.files.acquire(1).await
     }

@@ -1,6 +1,6 @@
-//! Recycling of expired segment files. It saves the discard of their blocks, and a write to blocks that were written
-//! before needs no filesystem metadata update. Files are kept only while the shard writes and rolls segments, and are
-//! never reused after a restart.
+//! Recycling of expired segment files. It saves the discard of their blocks, and a write to blocks that were
+//! written before needs no filesystem metadata update. Files are kept only while the shard writes and rolls
+//! segments, and are never reused after a restart.
 
 use crate::partition_label::partition_event;
 use crate::segment::files::{FileKind, OpenFiles};
@@ -16,7 +16,8 @@ use std::time::Duration;
 const KEPT_FOR: Duration = Duration::from_secs(120);
 /// A shard that has written no segment for this long keeps no file.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
-/// A file may be this much larger than the previous segment. The rest is freed at once when the segment is sealed.
+/// A file may be this much larger than the previous segment. The rest is freed at once when the segment is
+/// sealed.
 const EXCESS_BYTES_MAX: u64 = 2 << 20;
 /// The most recycled files per shard. Each costs three directory fsyncs during a trim.
 const RECYCLED_FILES_MAX: usize = 16;
@@ -87,14 +88,17 @@ impl<B: IoBackend> OpenFiles<B> {
 
     async fn discard_recycled_file(&self, backend: &B, path: &Path, pace: Pace) {
         if let Err(error) = remove_file(backend, self, path, pace).await {
-            tracing::warn!(%error, "failed to delete a recycled segment file; it stays until the next restart");
+            tracing::warn!(
+                %error,
+                "failed to delete a recycled segment file; it stays until the next restart"
+            );
         }
     }
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// Sets whether the partition gives and takes recycled files. A compacted one must not, or deleted values would
-    /// stay on disk.
+    /// Sets whether the partition gives and takes recycled files. A compacted one must not, or deleted values
+    /// would stay on disk.
     pub fn set_recycling(&self, recycles: bool) {
         self.inner_mut().recycles = recycles;
     }

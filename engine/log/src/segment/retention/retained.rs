@@ -1,4 +1,5 @@
-//! Queries about the records that remain in the segments: their size after the log start, and offsets lost in a repair.
+//! Queries about the records that remain in the segments: their size after the log start, and offsets lost in
+//! a repair.
 
 use crate::segment::files::SegmentId;
 use crate::segment::read::budget::ReadBudget;
@@ -29,7 +30,8 @@ impl<B: IoBackend> Segments<B> {
         from < to && self.inner().lost.next_from(from.0).is_some_and(|lost| lost < to.0)
     }
 
-    /// The size of the batches that have records at or after `log_start`. Too high if `deleted` is out of date, never too low.
+    /// The size of the batches that have records at or after `log_start`. Too high if `deleted` is out of
+    /// date, never too low.
     pub fn retained_bytes(&self, log_start: Offset, deleted: DeletedPrefix) -> u64 {
         let inner = self.inner();
         let sealed = inner.sealed.iter().map(|one| (one.id(), one.end_offset, one.bytes));
@@ -44,7 +46,8 @@ impl<B: IoBackend> Segments<B> {
         in_segments.sum::<u64>() + inner.cache.pending_bytes() - deleted_pending as u64
     }
 
-    /// Finds `log_start` in its segment, without I/O if `previous` is still correct. `None` if there is no segment or a read fails.
+    /// Finds `log_start` in its segment, without I/O if `previous` is still correct. `None` if there is no
+    /// segment or a read fails.
     pub async fn deleted_prefix(
         &self,
         backend: &B,

@@ -86,7 +86,8 @@ impl<B: IoBackend> Segments<B> {
         Some(BypassWrite { file, blocks, stream, locations, slice_bytes: None })
     }
 
-    /// Performs a bypass write durably. Returns its buffer, from the start of the first batch to the end of the last.
+    /// Performs a bypass write durably. Returns its buffer, from the start of the first batch to the end of
+    /// the last.
     ///
     /// # Errors
     /// [`Code::DiskFull`]: the batches must not be referenced, and the segment flusher will write them later.

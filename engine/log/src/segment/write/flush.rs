@@ -58,8 +58,8 @@ enum OpenOutcome<F> {
 
 impl<B: IoBackend> Segments<B> {
     /// Writes the pending batches as whole blocks. Without `force`, it does nothing until at least a chunk is
-    /// pending. It waits for the write lock and for file descriptors. With `force`, batches that are pushed meanwhile are
-    /// flushed too, up to a bound.
+    /// pending. It waits for the write lock and for file descriptors. With `force`, batches that are pushed
+    /// meanwhile are flushed too, up to a bound.
     ///
     /// An error loses no data. `DiskFull` can be retried; any other error is a device failure.
     pub async fn flush(&self, backend: &B, force: bool, roll: RollLimits) -> Result<FlushStats> {
@@ -153,8 +153,8 @@ impl<B: IoBackend> Segments<B> {
         Some(Box::new(Step { next, batches, bytes: bytes as u64, position, blocks }))
     }
 
-    /// Writes a step. If the flush has bytes `left`, and another full step is pending, it builds that one during the
-    /// write and returns it.
+    /// Writes a step. If the flush has bytes `left`, and another full step is pending, it builds that one
+    /// during the write and returns it.
     async fn append(
         &self,
         backend: &B,
@@ -212,8 +212,8 @@ impl<B: IoBackend> Segments<B> {
         Ok(ahead.map(Plan::Append))
     }
 
-    /// Writes blocks one chunk at a time. On a device with a volatile cache, the next durable append waits until
-    /// all that was written before it is flushed.
+    /// Writes blocks one chunk at a time. On a device with a volatile cache, the next durable append waits
+    /// until all that was written before it is flushed.
     async fn write_slowly(
         &self,
         backend: &B,

@@ -1,5 +1,5 @@
-//! A scanner of records that arrive in pieces. It checks every length, count and offset delta, skips keys and values,
-//! and buffers no more than one varint. The record layout is in [`crate::records`].
+//! A scanner of records that arrive in pieces. It checks every length, count and offset delta, skips keys and
+//! values, and buffers no more than one varint. The record layout is in [`crate::records`].
 
 use crate::batch::{BatchView, invalid};
 use crate::error::{Error, Result};

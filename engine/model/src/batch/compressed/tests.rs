@@ -1,4 +1,5 @@
-//! Tests of compressed batch validation: the framings that clients write pass, and broken payloads and false counts fail.
+//! Tests of compressed batch validation: the framings that clients write pass, and broken payloads and false
+//! counts fail.
 
 use super::*;
 use crate::batch::{BATCH_HEADER_BYTES, BatchBuilder, Compression, header_mut, validate_produced, write_crc};

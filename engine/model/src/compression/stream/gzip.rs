@@ -40,7 +40,8 @@ impl Decoder for Gzip<'_> {
     }
 }
 
-/// Input that reports `WouldBlock` when its allowance is used up, which makes the decoder return to its caller.
+/// Input that reports `WouldBlock` when its allowance is used up, which makes the decoder return to its
+/// caller.
 struct MeteredInput<'a> {
     rest: &'a [u8],
     allowance: usize,

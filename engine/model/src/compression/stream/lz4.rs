@@ -1,7 +1,7 @@
 //! The streaming LZ4 decoder: exactly one frame, since Java and librdkafka consumers read no second one.
 //!
-//! The library decodes the blocks. Its frame reader is not used: it accepts a truncated frame, and it clears a buffer of
-//! the declared block size for each frame, which is 4 MiB for every batch of the Go clients.
+//! The library decodes the blocks. Its frame reader is not used: it accepts a truncated frame, and it clears
+//! a buffer of the declared block size for each frame, which is 4 MiB for every batch of the Go clients.
 //!
 //! ```text
 //! magic u32 · flags u8 · block size u8 · [content size u64] · header checksum u8

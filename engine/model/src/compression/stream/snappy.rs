@@ -1,4 +1,5 @@
-//! The streaming Snappy decoder: the Java library's framing, or one raw block as librdkafka and the Go clients write it.
+//! The streaming Snappy decoder: the Java library's framing, or one raw block as librdkafka and the Go
+//! clients write it.
 //!
 //! The library decodes a block only as a whole, and a raw block can expand to 21 times the batch. Blocks over
 //! [`WHOLE_BLOCK_BYTES_MAX`] are therefore decoded here, in steps.
@@ -50,7 +51,8 @@ impl Decoder for Snappy<'_> {
     }
 }
 
-/// A block that is read in two passes: the first finds how much history its copies need, the second decodes it.
+/// A block that is read in two passes: the first finds how much history its copies need, the second decodes
+/// it.
 struct LargeBlock<'a> {
     first_pass: &'a [u8],
     second_pass: &'a [u8],

@@ -17,8 +17,8 @@ pub const KAFKA_DECODED_BYTES_MIN: usize = 1024 * 1024;
 /// limit.
 pub const KAFKA_DECODED_BYTES_MAX: usize =
     KAFKA_DECODED_BYTES_MIN + KAFKA_CONTROL_REQUEST_BYTES_MAX * KAFKA_DECODED_FACTOR;
-/// The response bytes that one Kafka request may cause by naming a group, a resource or a partition repeatedly. Further repetitions
-/// are left out of the response.
+/// The response bytes that one Kafka request may cause by naming a group, a resource or a partition
+/// repeatedly. Further repetitions are left out of the response.
 pub const KAFKA_REPEATED_BYTES_MAX: usize = 1024 * 1024;
 /// The most pairs of client software name and reason under which a shard counts the connections that it
 /// closed.

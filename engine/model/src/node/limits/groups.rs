@@ -21,13 +21,14 @@ pub const GROUP_STORED_WHOLE_BYTES_MAX: u64 = 1024 * 1024;
 pub const STATE_COMMAND_BYTES_MAX: usize = 3584 * 1024;
 /// The most protocols that a consumer group member may list. Clients have four or five.
 pub const GROUP_PROTOCOLS_MAX: usize = 64;
-/// The in-flight window of a queue: the most records of a partition that were acquired and are not finished. It
-/// bounds the leader's state.
+/// The in-flight window of a queue: the most records of a partition that were acquired and are not finished.
+/// It bounds the leader's state.
 pub const SHARE_WINDOW_RECORDS: u64 = 10_000;
-/// A partition with `queue.order=key` looks at no later job while this many wait for an earlier job with their key.
+/// A partition with `queue.order=key` looks at no later job while this many wait for an earlier job with
+/// their key.
 pub const BLOCKED_JOBS_MAX: usize = 2_000_000;
-/// The same for all unfinished jobs that the leader has read, of which consecutive ones with one key count as one. Each can
-/// add a range of finished jobs to the partition's checkpoint.
+/// The same for all unfinished jobs that the leader has read, of which consecutive ones with one key count as
+/// one. Each can add a range of finished jobs to the partition's checkpoint.
 pub const INDEXED_JOBS_MAX: usize = 200_000;
 /// The most jobs of a partition that wait for their due time.
 pub const SCHEDULED_JOBS_MAX: usize = 100_000;
@@ -60,9 +61,11 @@ pub const GROUP_ASSIGNMENT_DELAY_PER_MEMBER: Duration = Duration::from_micros(50
 pub const GROUP_TOPIC_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest subscription pattern: a list of about 10,000 topic names.
 pub const GROUP_PATTERN_BYTES_MAX: usize = 256 * 1024;
-/// The memory that a compiled subscription pattern may take: a base, and an amount for each byte of the pattern.
+/// The memory that a compiled subscription pattern may take: a base, and an amount for each byte of the
+/// pattern.
 pub const GROUP_PATTERN_COMPILED_BYTES: (usize, usize) = (256 * 1024, 64);
-/// The coordinator lets other tasks run after this many steps of pattern matching, estimated for the worst case.
+/// The coordinator lets other tasks run after this many steps of pattern matching, estimated for the worst
+/// case.
 pub const GROUP_MATCH_STEPS_MAX: u64 = 1_000_000;
 
 const _: () = assert!(

@@ -39,8 +39,8 @@ pub const PEER_KEEPALIVE_MS: u64 = 500;
 pub const PEER_KEEPALIVES_MISSED_MAX: u32 = 6;
 /// A link without traffic for this long is closed: the two shards share no Raft group, or only quiesced ones.
 pub const PEER_IDLE_MS_MAX: u64 = 60_000;
-/// A shard with at most this many Raft links keeps idle ones open, so that in a small cluster the first write after a
-/// pause needs no handshake.
+/// A shard with at most this many Raft links keeps idle ones open, so that in a small cluster the first write
+/// after a pause needs no handshake.
 pub const PEER_LINKS_KEPT_OPEN_MAX: usize = 16;
 /// The initial backoff before reconnecting a link. It doubles with every failure.
 pub const PEER_BACKOFF_MS_MIN: u64 = 50;

@@ -13,6 +13,6 @@ pub const ACLS_MAX: usize = 100_000;
 pub const ACLS_PER_CHANGE_MAX: usize = 10_000;
 /// The most entities with a quota.
 pub const QUOTAS_MAX: usize = 10_000;
-/// The most bytes of users, super users, ACLs and quotas together. They are part of every metadata snapshot. A
-/// user takes about 300 bytes, and an ACL about 60.
+/// The most bytes of users, super users, ACLs and quotas together. They are part of every metadata snapshot.
+/// A user takes about 300 bytes, and an ACL about 60.
 pub const SECURITY_BYTES_MAX: usize = 8 * 1024 * 1024;

@@ -18,5 +18,6 @@ pub const UNFINISHED_TRANSACTIONS_MAX: usize = 16;
 /// The most transactional ids in one page of a listing.
 pub const TRANSACTIONS_PER_PAGE_MAX: usize = 1000;
 
-/// The longest time for which a backup holds back markers, in milliseconds. Transactional producers wait meanwhile.
+/// The longest time for which a backup holds back markers, in milliseconds. Transactional producers wait
+/// meanwhile.
 pub const MARKER_HOLD_MS_MAX: u64 = 2_000;

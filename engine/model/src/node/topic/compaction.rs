@@ -12,7 +12,8 @@ pub const CLEANUP_POLICY: &str = "cleanup.policy";
 pub const COMPACTION_KEYS: [&str; 4] =
     ["delete.retention.ms", "max.compaction.lag.ms", "min.cleanable.dirty.ratio", "min.compaction.lag.ms"];
 
-/// The cleanup policies, by stored value. Both orders are stored, because tools compare the text with what they set.
+/// The cleanup policies, by stored value. Both orders are stored, because tools compare the text with what
+/// they set.
 pub(super) const POLICIES: [&str; 4] = ["delete", "compact", "compact,delete", "delete,compact"];
 const DELETE_ONLY: i64 = 0;
 const COMPACT_ONLY: i64 = 1;
@@ -38,8 +39,8 @@ pub(super) fn parse_policy(text: &str) -> Option<i64> {
     POLICIES.iter().position(is_same).map(|index| index as i64)
 }
 
-/// The effective settings of a compacted topic. A stored value outside Kafka's range has the meaning that removes
-/// the fewest records.
+/// The effective settings of a compacted topic. A stored value outside Kafka's range has the meaning that
+/// removes the fewest records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionSettings {
     /// `min.cleanable.dirty.ratio`, from 0 to 1,000,000.
@@ -95,7 +96,8 @@ impl TopicSettings {
     /// Checks the complete settings of a topic if its policy includes `compact`.
     ///
     /// # Errors
-    /// [`Code::InvalidSetting`], which names the setting and its value: the topic may have had it for a long time.
+    /// [`Code::InvalidSetting`], which names the setting and its value: the topic may have had it for a long
+    /// time.
     pub fn check_compaction(&self) -> Result<()> {
         if !self.names_compact() {
             return Ok(());

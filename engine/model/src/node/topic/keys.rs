@@ -200,10 +200,10 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "durability",
-        about: "When a produce request is acknowledged. quorum-durable waits until a majority of the replicas \
-             has the records on stable storage. replicated-memory also accepts the memory of all three \
-             replicas, which survives one crash but not two at once; it can only be set on a topic. \
-             quorum-memory accepts the memory of a partition's only replica, which survives no crash.",
+        about: "When a produce request is acknowledged. quorum-durable waits until a majority of the \
+            replicas has the records on stable storage. replicated-memory also accepts the memory of all \
+            three replicas, which survives one crash but not two at once; it can only be set on a topic. \
+            quorum-memory accepts the memory of a partition's only replica, which survives no crash.",
         has_effect: true,
         number: 8,
         values: Values::OneOf(&["quorum-durable", "quorum-memory", super::REPLICATED_MEMORY]),
@@ -402,8 +402,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: QUEUE_ORDER,
-        about: "With key, a queue delivers a job only after all earlier jobs with its key are finished. Set it \
-                on each queue.",
+        about: "With key, a queue delivers a job only after all earlier jobs with its key are finished. Set \
+            it on each queue.",
         has_effect: true,
         number: 52,
         values: Values::OneOf(&["none", "key"]),
@@ -411,7 +411,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: QUEUE_SCHEDULE_ENABLE,
-        about: "Whether a queue holds each job until the time in its header flumen-due-ms. Set it on each queue.",
+        about: "Whether a queue holds each job until the time in its header flumen-due-ms. Set it on each \
+            queue.",
         has_effect: true,
         number: 53,
         values: SWITCH,

@@ -1,4 +1,5 @@
-//! The settings of tiered storage. They are checked only for a tiered topic, because earlier releases stored any value.
+//! The settings of tiered storage. They are checked only for a tiered topic, because earlier releases stored
+//! any value.
 
 use super::TopicSettings;
 use super::keys::{Key, SETTINGS};
@@ -47,7 +48,8 @@ impl TopicSettings {
         self
     }
 
-    /// Checks that a tiered topic's local retention is within its own total retention. Fails with `InvalidSetting`.
+    /// Checks that a tiered topic's local retention is within its own total retention. Fails with
+    /// `InvalidSetting`.
     pub fn check_local_retention(&self) -> Result<()> {
         for keys in
             [[Key::LocalRetentionMs, Key::RetentionMs], [Key::LocalRetentionBytes, Key::RetentionBytes]]
@@ -58,7 +60,8 @@ impl TopicSettings {
             {
                 let [local_key, total_key] = keys.map(|key| SETTINGS[key as usize].key);
                 let message = format!(
-                    "{local_key} ({local}) exceeds {total_key} ({total}); change one of them in the same request"
+                    "{local_key} ({local}) exceeds {total_key} ({total}); change one of them in the same \
+                     request"
                 );
                 return Err(Error::new(Code::InvalidSetting, message));
             }

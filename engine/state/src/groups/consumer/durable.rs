@@ -34,8 +34,8 @@ pub(in crate::groups) fn is_consumer_protocol(generation: &Generation) -> bool {
     generation.leader.is_empty() && !generation.protocol.is_empty()
 }
 
-/// The existing topics of which a generation's members were assigned partitions, in either protocol. Unlike a group's
-/// description, it lasts through a rebalance.
+/// The existing topics of which a generation's members were assigned partitions, in either protocol. Unlike a
+/// group's description, it lasts through a rebalance.
 pub fn assigned_topics(generation: &Generation, topics: &MetadataView) -> BTreeSet<TopicId> {
     let consumers = generation.members.iter().filter(|_| &*generation.protocol_type == CONSUMER);
     consumers

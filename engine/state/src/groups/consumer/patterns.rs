@@ -1,5 +1,6 @@
-//! The subscription patterns of a consumer group and the topics that they match. Matching is done in slices of bounded work, so
-//! that neither a large pattern nor many topics stall the coordinator. In the usual case the first slice does all of it.
+//! The subscription patterns of a consumer group and the topics that they match. Matching is done in slices
+//! of bounded work, so that neither a large pattern nor many topics stall the coordinator. In the usual case
+//! the first slice does all of it.
 
 use super::partition_set::Topics;
 use super::re2::translate;
@@ -14,7 +15,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A pattern with more automaton states than this is large: it stays compiled between slices, and only one does at a time.
+/// A pattern with more automaton states than this is large: it stays compiled between slices, and only one
+/// does at a time.
 const SMALL_STATES_MAX: u64 = 2048;
 /// How often a large pattern checks whether it is its turn.
 const RETRY_EVERY: Duration = Duration::from_millis(10);
@@ -124,7 +126,8 @@ impl Patterns {
         self.wake
     }
 
-    /// Matches until all patterns are up to date or the budget is exhausted. Returns whether any result has changed.
+    /// Matches until all patterns are up to date or the budget is exhausted. Returns whether any result has
+    /// changed.
     pub(super) fn advance(&mut self, view: &MetadataView, budget: &mut MatchBudget, now: Mono) -> bool {
         let mut is_changed = false;
         while let Some(pattern) = self.next_pattern() {

@@ -1,15 +1,19 @@
-//! Translation of subscription patterns from RE2's syntax, which Kafka uses, to that of the `regex` crate. The two differ in
-//! quoting (`\Q…\E`), octal escapes, literal braces and the inside of character classes. One pass, in linear time.
+//! Translation of subscription patterns from RE2's syntax, which Kafka uses, to that of the `regex` crate.
+//! The two differ in quoting (`\Q…\E`), octal escapes, literal braces and the inside of character classes.
+//! One pass, in linear time.
 //!
-//! Topic names consist of a few ASCII characters, so every class is reduced to those and no Unicode tables are needed.
+//! Topic names consist of a few ASCII characters, so every class is reduced to those and no Unicode tables
+//! are needed.
 
 use std::fmt::Write;
 
 /// The characters of topic names, in ascending order.
 const ALPHABET: &str = "-.0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz";
-/// Unicode classes that contain no character of a topic name: general categories, and the more common scripts.
-const OTHER_CLASSES: &str = "C Cc Cf Co Cs Lm Lo Lt M Mc Me Mn Nl No Pe Pf Pi Ps S Sc Sk Sm So Z Zl Zp Zs Arabic Armenian \
-                             Bengali Cyrillic Devanagari Georgian Greek Han Hangul Hebrew Hiragana Katakana Tamil Thai";
+/// Unicode classes that contain no character of a topic name: general categories, and the more common
+/// scripts.
+const OTHER_CLASSES: &str = "C Cc Cf Co Cs Lm Lo Lt M Mc Me Mn Nl No Pe Pf Pi Ps S Sc Sk Sm So Z Zl Zp Zs \
+    Arabic Armenian Bengali Cyrillic Devanagari Georgian Greek Han Hangul Hebrew Hiragana Katakana Tamil \
+    Thai";
 
 /// A set of characters of [`ALPHABET`], with a bit at each one's code.
 type Class = u128;

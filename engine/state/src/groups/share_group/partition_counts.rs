@@ -1,8 +1,9 @@
-//! The number of partitions that each topic had when a share group began to read it, and the time of that. The group reads
-//! partitions that were added later from their start, whatever `share.auto.offset.reset` says.
+//! The number of partitions that each topic had when a share group began to read it, and the time of that.
+//! The group reads partitions that were added later from their start, whatever `share.auto.offset.reset`
+//! says.
 //!
-//! The counts are stored among the group's settings as `partitions.<topic id>=<count>@<time>`, where release 0.1.0 preserves them
-//! and does not show them.
+//! The counts are stored among the group's settings as `partitions.<topic id>=<count>@<time>`, where release
+//! 0.1.0 preserves them and does not show them.
 
 use super::ShareGroup;
 use crate::metadata::MetadataView;
@@ -18,7 +19,8 @@ fn key(topic: TopicId) -> String {
 }
 
 impl ShareGroup {
-    /// Records the count of each topic that has none yet, and drops the counts of topics that the group no longer reads.
+    /// Records the count of each topic that has none yet, and drops the counts of topics that the group no
+    /// longer reads.
     pub fn update_partition_counts(&mut self, view: &MetadataView, now: UnixMillis) {
         let settings = std::mem::take(&mut self.settings).into_iter();
         let (mut counts, others): (Vec<_>, Vec<_>) =
@@ -35,13 +37,15 @@ impl ShareGroup {
         self.settings.sort_unstable();
     }
 
-    /// The first partition of a topic that was added after the group began to read it, whether or not it exists yet.
+    /// The first partition of a topic that was added after the group began to read it, whether or not it
+    /// exists yet.
     pub fn first_added_partition(&self, topic: TopicId) -> Option<PartitionNumber> {
         self.setting(&key(topic))?.split_once('@')?.0.parse().ok().map(PartitionNumber)
     }
 
-    /// The group's terms, where "latest" means the time when it began to read its newest topic. A partition that was offline
-    /// then, or has lost the group's state with its disk, must not skip what was produced since.
+    /// The group's terms, where "latest" means the time when it began to read its newest topic. A partition
+    /// that was offline then, or has lost the group's state with its disk, must not skip what was produced
+    /// since.
     pub fn terms_at(&self, now: UnixMillis) -> Terms {
         let counts = self.settings.iter().filter(|(key, _)| key.starts_with(KEY_PREFIX));
         let since = counts.filter_map(|(_, value)| value.split_once('@')?.1.parse::<i64>().ok()).max();

@@ -39,8 +39,9 @@ impl Metadata {
                     self.view().topics_of_mirror(*id).find(|(_, link)| link.phase != LinkPhase::Promoted)
                 {
                     return Err(invalid(format!(
-                        "topic {} is not promoted; run `flumen mirror promote {name}` first. With --accept-loss, all topics of \
-                         mirror {name} are promoted as they are, and never get the records and offsets that they lack",
+                        "topic {} is not promoted; run `flumen mirror promote {name}` first. With \
+                         --accept-loss, all topics of mirror {name} are promoted as they are, and never get \
+                         the records and offsets that they lack",
                         topic.name
                     )));
                 }

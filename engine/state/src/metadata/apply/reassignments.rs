@@ -133,8 +133,8 @@ impl Metadata {
         Ok(outcome)
     }
 
-    /// Changes a topic's factor when an operator gives its first partition more than three replicas, or takes them from
-    /// its last. The controller would otherwise undo the reassignment.
+    /// Changes a topic's factor when an operator gives its first partition more than three replicas, or takes
+    /// them from its last. The controller would otherwise undo the reassignment.
     fn follow_replica_count(&mut self, id: TopicId, requested: usize) -> Result<()> {
         let topic = self.topic(id)?.clone();
         let has_few = |partition: &Partition| partition.target_replicas().len() <= FAILOVER_REPLICAS;

@@ -1,6 +1,7 @@
 //! Replacement of a lost disk: a new data directory takes over a node's number. Every replica on that node
 //! gets a new replica id, so the lost replicas are never consulted again and the new ones catch up from the
-//! other nodes. The replicas of one drive, and a single replica with a corrupt log, are replaced in the same way.
+//! other nodes. The replicas of one drive, and a single replica with a corrupt log, are replaced in the same
+//! way.
 
 use super::reassignments::IdAllocator;
 use super::{Metadata, Outcome, ids_exhausted, invalid};

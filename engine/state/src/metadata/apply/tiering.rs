@@ -71,8 +71,8 @@ impl Metadata {
         } else if tiering.is_none() {
             "remote.storage.enable needs an object store; run `flumen tiering set URL` first"
         } else if old.is_tiered() && !new.is_tiered() && !new.deletes_remote_records() {
-            "turning remote.storage.enable off deletes the records that are only in the object store; also set \
-             remote.log.delete.on.disable=true, or pause the uploads with remote.log.copy.disable=true"
+            "turning remote.storage.enable off deletes the records that are only in the object store; also \
+             set remote.log.delete.on.disable=true, or pause the uploads with remote.log.copy.disable=true"
         } else {
             return Ok(());
         };

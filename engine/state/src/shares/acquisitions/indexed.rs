@@ -1,7 +1,8 @@
 //! The acquisitions of a queue with a [`JobIndex`]. Workers acquire only from the index.
 //!
-//! A job in the index has a slot only while it is in flight. So a free slot below the end of the index is an offset without
-//! a job, which the leader acknowledges itself. A free slot beyond that end is a job that this leader has yet to read.
+//! A job in the index has a slot only while it is in flight. So a free slot below the end of the index is an
+//! offset without a job, which the leader acknowledges itself. A free slot beyond that end is a job that this
+//! leader has yet to read.
 
 use super::locks::running_below;
 use super::{
@@ -35,7 +36,8 @@ pub struct Scan {
 }
 
 impl Acquisitions {
-    /// Creates, replaces or drops the index as the rules say, and brings it up to date. Call it before any other method.
+    /// Creates, replaces or drops the index as the rules say, and brings it up to date. Call it before any
+    /// other method.
     pub fn refresh(&mut self, bounds: &PartitionBounds, rules: &Rules) {
         if self.index.as_ref().map_or(JobOrder::NONE, |index| index.order) != rules.order {
             self.replace_index(rules.order);
@@ -103,7 +105,8 @@ impl Acquisitions {
         })
     }
 
-    /// The jobs in an acknowledged range that have no slot: their lock has expired, or an earlier leader delivered them.
+    /// The jobs in an acknowledged range that have no slot: their lock has expired, or an earlier leader
+    /// delivered them.
     pub(super) fn free_in_index(
         &self,
         range: &Range<Offset>,
@@ -297,9 +300,9 @@ impl IndexedJobs<'_> {
         states
     }
 
-    /// Lets a Kafka member first get the jobs again that it holds from an earlier leader. Kafka's clients drop the
-    /// acknowledgements of those, so their keys would wait until the locks expire. No other worker may have them, because
-    /// the member may still be running them.
+    /// Lets a Kafka member first get the jobs again that it holds from an earlier leader. Kafka's clients
+    /// drop the acknowledgements of those, so their keys would wait until the locks expire. No other worker
+    /// may have them, because the member may still be running them.
     pub fn resume(&mut self, member: Option<Holder>) {
         self.resumed = member.filter(|member| self.inherited_by(*member).next().is_some());
     }
@@ -345,8 +348,8 @@ impl IndexedJobs<'_> {
         }
     }
 
-    /// Acquires up to `records_max` ready jobs in a range, adds them to `acquired`, and returns their number. The result is
-    /// `None` if the request must end because of a job that is delivered alone.
+    /// Acquires up to `records_max` ready jobs in a range, adds them to `acquired`, and returns their number.
+    /// The result is `None` if the request must end because of a job that is delivered alone.
     pub fn acquire(
         &mut self,
         holder: Holder,
@@ -385,8 +388,8 @@ impl IndexedJobs<'_> {
         count
     }
 
-    /// The candidates for the job that has waited longest for workers, each with its due time or 0. There is at
-    /// least one, which may be the end of the log.
+    /// The candidates for the job that has waited longest for workers, each with its due time or 0. There is
+    /// at least one, which may be the end of the log.
     pub fn oldest(&self) -> Vec<(Offset, UnixMillis)> {
         let mut candidates = self.index.oldest(self.bounds.log_start);
         // An unknown job may be scheduled, so it counts only if no other waits or the index cannot find out.

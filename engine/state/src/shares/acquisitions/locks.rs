@@ -1,5 +1,5 @@
-//! The replicated locks of an ordered queue. The leader commits a lock before it sends the job, so the next leader
-//! knows exactly which jobs may be running, and delivers all other keys at once.
+//! The replicated locks of an ordered queue. The leader commits a lock before it sends the job, so the next
+//! leader knows exactly which jobs may be running, and delivers all other keys at once.
 
 use super::{AT_ONCE, Acquired, Acquisitions, Holder, Slot, not_acquired};
 use crate::shares::{Ledger, RecordState};
@@ -13,7 +13,8 @@ use std::time::Duration;
 pub(super) struct InheritedLocks(RangeMap<Offset, Holder>);
 
 impl InheritedLocks {
-    /// Adds a ledger's locks to the slots. Their leader's lease has ended before `now`, and so have its renewals.
+    /// Adds a ledger's locks to the slots. Their leader's lease has ended before `now`, and so have its
+    /// renewals.
     pub(super) fn restore(ledger: &Ledger, slots: &mut RangeMap<Offset, Slot>, now: Mono) -> InheritedLocks {
         let mut holders = RangeMap::new();
         for (range, state) in ledger.runs().iter() {
@@ -67,7 +68,8 @@ fn locked(holder: Holder, lock: Duration, deliveries: u8) -> RecordState {
 }
 
 impl Acquisitions {
-    /// The offset below which the ledger can forget deleted jobs. An ordered queue keeps the lock of one that still runs.
+    /// The offset below which the ledger can forget deleted jobs. An ordered queue keeps the lock of one that
+    /// still runs.
     pub fn forgettable_to(&self, log_start: Offset) -> Offset {
         match &self.index {
             Some(index) if index.order.by_key => {
@@ -77,7 +79,8 @@ impl Acquisitions {
         }
     }
 
-    /// The states that replicate the locks from before the queue had its order; `None` once they are proposed.
+    /// The states that replicate the locks from before the queue had its order; `None` once they are
+    /// proposed.
     pub fn resolve_earlier_locks(&self) -> Option<Vec<(Range<Offset>, RecordState)>> {
         let resolve = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
             Slot::Acquired { holder, lock, deliveries, .. } if !self.inherited.contains(range.start) => {
@@ -113,7 +116,8 @@ impl Acquisitions {
         acquired.iter().map(resolve).collect()
     }
 
-    /// Takes back jobs that were not sent to their worker. One with a lock in the ledger may be running, and stays.
+    /// Takes back jobs that were not sent to their worker. One with a lock in the ledger may be running, and
+    /// stays.
     pub fn withdraw(&mut self, owner: Holder, acquired: &[Acquired], ledger: &Ledger) {
         for offset in acquired.iter().flat_map(|one| (one.first.0..one.end.0).map(Offset)) {
             if let Some(&Slot::Acquired { holder, deliveries, .. }) = self.slots.get(&offset)

@@ -1,10 +1,11 @@
-//! A compact table of the scheduled jobs that are the only ones with their keys, as most reminders are. It has a
-//! fingerprint of each key, so the caller must check each candidate against the job's whole key.
+//! A compact table of the scheduled jobs that are the only ones with their keys, as most reminders are. It
+//! has a fingerprint of each key, so the caller must check each candidate against the job's whole key.
 
 use flumen_model::Offset;
 use std::num::NonZeroU64;
 
-/// With the most scheduled jobs of a partition, a lookup scans 400 fingerprints, and one in 170 has a false candidate.
+/// With the most scheduled jobs of a partition, a lookup scans 400 fingerprints, and one in 170 has a false
+/// candidate.
 const BUCKETS: usize = if cfg!(test) { 2 } else { 256 };
 /// A bucket grows and shrinks by this many entries, because doubling would waste a third of the memory.
 const GROWTH: usize = 32;

@@ -1,5 +1,5 @@
-//! The search for the job that has waited longest for workers. A job waits from the later of its timestamp and
-//! its due time. The index has no timestamps, so it names a few candidates for the caller to read.
+//! The search for the job that has waited longest for workers. A job waits from the later of its timestamp
+//! and its due time. The index has no timestamps, so it names a few candidates for the caller to read.
 
 use super::{JobIndex, Phase};
 use flumen_model::{Offset, UnixMillis};

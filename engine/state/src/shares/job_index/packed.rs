@@ -1,5 +1,5 @@
-//! The jobs that no worker needs yet, in a few bytes each. They are stored in chunks of neighbouring offsets. A change
-//! decodes and encodes its whole chunk.
+//! The jobs that no worker needs yet, in a few bytes each. They are stored in chunks of neighbouring offsets.
+//! A change decodes and encodes its whole chunk.
 
 use super::oldest::{Candidate, candidates};
 use super::{Job, Phase};
@@ -14,7 +14,8 @@ const CHUNK_JOBS: usize = if cfg!(test) { 8 } else { 128 };
 const CHUNK_OVERHEAD_BYTES: usize = 176;
 const PHASES: [Phase; 3] = [Phase::Scheduled, Phase::Blocked, Phase::Ready];
 
-/// The flags of a job, above the two bits of its phase. A field follows only if it cannot be derived from the previous job.
+/// The flags of a job, above the two bits of its phase. A field follows only if it cannot be derived from the
+/// previous job.
 const HAS_PREDECESSOR: u8 = 4;
 const HAS_GAP: u8 = 8;
 const HAS_NEW_KEY: u8 = 16;
@@ -170,7 +171,8 @@ impl PackedJobs {
         around.into_iter().chain(self.chunks.range(start..end.max(start)))
     }
 
-    /// Visits all jobs of the chunks that reach into a range. It keeps those for which `visit` returns true, with their changes.
+    /// Visits all jobs of the chunks that reach into a range. It keeps those for which `visit` returns true,
+    /// with their changes.
     pub(super) fn retain_near(
         &mut self,
         mut range: Range<Offset>,

@@ -6,13 +6,13 @@ use flumen_model::node::topic::REDRIVE_GROUP_PREFIX;
 use flumen_model::security::{Acl, Operation, PatternType, ResourceType, WILDCARD};
 use std::collections::BTreeSet;
 
-/// Write on any topic also allows an idempotent producer. Create is for producers that rely on auto-creation, as
-/// with `kafka-acls --producer`.
+/// Write on any topic also allows an idempotent producer. Create is for producers that rely on auto-creation,
+/// as with `kafka-acls --producer`.
 const PRODUCER: &[Operation] = &[Operation::Write, Operation::Create, Operation::DescribeConfigs];
 const CONSUMER: &[Operation] = &[Operation::Read, Operation::DescribeConfigs];
 
-/// The ACLs of a principal that produces and consumes. Without `groups` it may use any group, since many clients
-/// generate their group id.
+/// The ACLs of a principal that produces and consumes. Without `groups` it may use any group, since many
+/// clients generate their group id.
 pub(crate) fn acls(principal: &str, grants: &GrantArgs, groups: &[NamePattern]) -> Vec<Acl> {
     let groups = match groups {
         _ if grants.consume.is_empty() => Vec::new(),

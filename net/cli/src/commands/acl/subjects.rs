@@ -1,5 +1,5 @@
-//! The principals that a typed subject or a certificate file stands for. ACLs match exactly, so a deny with another
-//! spelling would do nothing.
+//! The principals that a typed subject or a certificate file stands for. ACLs match exactly, so a deny with
+//! another spelling would do nothing.
 
 use crate::print;
 use flumen_access::{LoginPolicy, PrincipalSource};
@@ -29,7 +29,8 @@ pub(super) fn alternatives(node_client: &mut NodeClient, typed: &str) -> BTreeSe
     let subjects = subjects_spelled(name);
     if subjects.is_empty() || policy.principal_source == PrincipalSource::Uri {
         print::note(
-            "warning: this name may not be the principal of a certificate; `flumen acl add --certificate FILE` finds that",
+            "warning: this name may not be the principal of a certificate; `flumen acl add --certificate \
+             FILE` finds that",
         );
     }
     let users = subjects.iter().filter_map(|subject| policy.principal_rules.apply(subject));

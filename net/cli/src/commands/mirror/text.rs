@@ -91,7 +91,8 @@ pub(super) fn adoption(adoption: &Adoption, mirror: &str, all: bool) -> String {
     let title = match all {
         true => format!("{count} were not the source's, and are deleted or replaced"),
         false => format!(
-            "{count} others are not the source's, and stay; `flumen mirror adopt {mirror} --all` deletes or replaces them here"
+            "{count} others are not the source's, and stay; `flumen mirror adopt {mirror} --all` deletes or \
+             replaces them here"
         ),
     };
     let head = format!("adopted {adopted} ACLs, users and quotas for --follow-acls and --follow-users\n");

@@ -24,7 +24,8 @@ struct Summary {
     differences: Vec<String>,
 }
 
-/// The controller gives a source's errors one code. In the first step, that is also the code of a mistake in the request.
+/// The controller gives a source's errors one code. In the first step, that is also the code of a mistake in
+/// the request.
 fn is_transient(error: &Error, has_begun: bool) -> bool {
     error.code == Code::InvalidRequest && (has_begun || error.message.starts_with("failed to"))
 }

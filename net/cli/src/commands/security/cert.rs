@@ -114,8 +114,8 @@ fn servers(directory: &Path) -> Vec<String> {
 
 fn no_ca_key(directory: &Path) -> Error {
     refused(format!(
-        "failed to issue a certificate: the CA's key {} does not exist; restore it, or get cert.pem and key.pem from \
-         your own CA",
+        "failed to issue a certificate: the CA's key {} does not exist; restore it, or get cert.pem and \
+         key.pem from your own CA",
         directory.join(CA_KEY).display()
     ))
 }
@@ -126,7 +126,8 @@ fn refused(message: String) -> Error {
 
 fn node_text(node: &NodeReport) -> String {
     format!(
-        "wrote {}: {}\n\nCopy the folder to its host. A running node reloads it; start a new node with --security {}\n",
+        "wrote {}: {}\n\n\
+         Copy the folder to its host. A running node reloads it; start a new node with --security {}\n",
         node.directory,
         node.summary(),
         shell_word(Path::new(&node.directory))
@@ -135,8 +136,9 @@ fn node_text(node: &NodeReport) -> String {
 
 fn client_text(client: &ClientReport) -> String {
     format!(
-        "wrote {}: client settings and a certificate for {}, valid until {}\n\nGrant it rights, and then connect \
-         with --credentials {}:\n  flumen acl add --user CN={} --produce TOPIC --consume TOPIC\n",
+        "wrote {}: client settings and a certificate for {}, valid until {}\n\n\
+         Grant it rights, and then connect with --credentials {}:\n  flumen acl add --user CN={} --produce \
+         TOPIC --consume TOPIC\n",
         client.directory,
         client.principal,
         flumen_tls::format_time(UnixMillis(client.expires_ms)),

@@ -80,7 +80,8 @@ pub(super) fn replace_certificate(path: &Path, issued: &Issued) -> Result<()> {
     replace_embedded(path, &[(KEY, JAVA_KEY, &issued.key), (CERTIFICATE, JAVA_CHAIN, &issued.certificate)])
 }
 
-/// Each file has its name, its Java property and its text. Other lines of the settings may be the user's, and stay.
+/// Each file has its name, its Java property and its text. Other lines of the settings may be the user's, and
+/// stay.
 fn replace_embedded(path: &Path, files: &[(&'static str, &str, &str)]) -> Result<()> {
     let update = |line: &str| match files
         .iter()
@@ -147,7 +148,8 @@ fn java_settings(login: Login<'_>, ca: Option<&str>, folder: &str) -> String {
 /// The format has no escapes and no multi-line values, so the certificates are named by path.
 fn librdkafka_settings(login: Login<'_>, folder: &str) -> String {
     let mut text = String::from(
-        "# For librdkafka and `kcat -F`. Add bootstrap.servers, and update the paths if you move this folder.\n",
+        "# For librdkafka and `kcat -F`. Add bootstrap.servers, and update the paths if you move this \
+         folder.\n",
     );
     let mut set = |key: &str, value: &str| {
         let _ = if value.contains(char::is_control) || value.trim() != value {

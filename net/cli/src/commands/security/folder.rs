@@ -22,8 +22,9 @@ pub(super) fn is_node_folder(folder: &Path) -> bool {
     folder.join(PEER_SECRET).exists()
 }
 
-/// Creates the folder if necessary, and replaces these files in it. All are written before the first is renamed
-/// into place, so a node that reloads them never reads part of a file, and a full disk changes nothing.
+/// Creates the folder if necessary, and replaces these files in it. All are written before the first is
+/// renamed into place, so a node that reloads them never reads part of a file, and a full disk changes
+/// nothing.
 pub(super) fn replace(folder: &Path, entries: &[Entry]) -> Result<()> {
     create_directory(folder)?;
     // In a folder such as /tmp, another user could have created the old file in order to own the new one.

@@ -56,8 +56,8 @@ fn refuse_existing(directory: &Path, hosts: &[&str]) -> Result<()> {
         Some(path) => Err(Error::new(
             Code::InvalidRequest,
             format!(
-                "{} already exists, and `flumen security init` never overwrites; add or renew a node with `flumen \
-                 security cert {} --host HOST`, or choose another directory",
+                "{} already exists, and `flumen security init` never overwrites; add or renew a node with \
+                 `flumen security cert {} --host HOST`, or choose another directory",
                 path.display(),
                 shell_word(directory)
             ),
@@ -140,7 +140,9 @@ fn text(report: &InitReport) -> String {
         writeln!(text, "wrote {}: the password and client settings of the super user {ADMIN}", report.admin);
     let _ = writeln!(
         text,
-        "\nKeep {} private. Copy each node's folder to its host, and add the folder to the node's start command:",
+        "\n\
+         Keep {} private. Copy each node's folder to its host, and add the folder to the node's start \
+         command:",
         report.directory
     );
     for node in &report.nodes {

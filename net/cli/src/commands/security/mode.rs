@@ -58,7 +58,8 @@ fn check_before_enforcing(node_client: &mut NodeClient, force: bool) -> Result<(
     let report = Report::gather(node_client)?;
     if let Some(nodes) = report.unsecured_nodes() {
         let message = format!(
-            "failed to enforce security: these nodes run without --security: {nodes}; restart them with it first"
+            "failed to enforce security: these nodes run without --security: {nodes}; restart them with it \
+             first"
         );
         return Err(Error::new(Code::SecurityDisabled, message));
     }

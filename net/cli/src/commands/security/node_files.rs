@@ -30,8 +30,8 @@ pub(super) struct NodeReport {
 }
 
 impl ClusterFiles {
-    /// Adds or renews the folder of `host`. An existing folder keeps its secret, its verifiers, and the names of its
-    /// certificate.
+    /// Adds or renews the folder of `host`. An existing folder keeps its secret, its verifiers, and the names
+    /// of its certificate.
     pub(super) fn write_node(
         &self,
         directory: &Path,

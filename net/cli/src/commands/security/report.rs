@@ -212,8 +212,8 @@ impl Report {
     }
 }
 
-/// A node without `--security` cannot complete a TLS handshake or a login, so after a failure it is polled again
-/// without credentials.
+/// A node without `--security` cannot complete a TLS handshake or a login, so after a failure it is polled
+/// again without credentials.
 fn poll(node: NodeId, address: &str, cluster: &HelloReply) -> Result<Option<(SecurityStatusReply, Value)>> {
     if address.is_empty() {
         return Err(Error::new(Code::NotReady, "the node has not announced its address yet"));

@@ -1,5 +1,5 @@
-//! `flumen topic compact`: requests a pass from each partition's leader, and watches all replicas until they have
-//! finished or cannot proceed.
+//! `flumen topic compact`: requests a pass from each partition's leader, and watches all replicas until they
+//! have finished or cannot proceed.
 
 mod coverage;
 mod progress;

@@ -1,4 +1,5 @@
-//! The state of compaction on each replica of a topic, as `flumen topic describe` and `flumen topic compact` show it.
+//! The state of compaction on each replica of a topic, as `flumen topic describe` and `flumen topic compact`
+//! show it.
 
 use crate::print::table::{Align, Table};
 use crate::print::units;
@@ -65,7 +66,8 @@ impl State {
     }
 }
 
-/// Whether something keeps a replica from cleaning. The minimum lag and open transactions only defer the newest records.
+/// Whether something keeps a replica from cleaning. The minimum lag and open transactions only defer the
+/// newest records.
 pub(super) fn is_held(report: &CompactionReport) -> bool {
     !["", CompactionHoldReason::MinLag.name(), CompactionHoldReason::Transaction.name()]
         .contains(&&*report.hold)

@@ -1,4 +1,5 @@
-//! The warnings of `flumen topic alter` about changes that affect the records of a compacted topic or an ordered queue.
+//! The warnings of `flumen topic alter` about changes that affect the records of a compacted topic or an
+//! ordered queue.
 
 use super::compaction_state::{is_compacted, policy};
 use crate::args::topic::AlterTopic;
@@ -38,7 +39,8 @@ pub(super) fn of_change(node_client: &mut NodeClient, args: &AlterTopic) -> Resu
     if new_policy.is_none() && args.partitions.is_none() && !ends_due_times {
         return Ok(Warnings::default());
     }
-    // Naming the topic would be audited as a denial for a user who may change its settings but not describe it.
+    // Naming the topic would be audited as a denial for a user who may change its settings but not describe
+    // it.
     let topics = node_client.topics()?;
     let Some(topic) = topics.iter().find(|topic| topic.name == args.name) else {
         return Ok(warnings(&args.name, "delete", new_policy.as_deref(), false));
@@ -84,7 +86,8 @@ fn may_have_records(node_client: &mut NodeClient, topic: &TopicMetadata) -> Resu
     Ok(states.values().any(|state| state.error.is_some() || state.log_start != state.high_watermark))
 }
 
-/// The warning about further partitions for an ordered queue. Its dead letters return to their former partitions.
+/// The warning about further partitions for an ordered queue. Its dead letters return to their former
+/// partitions.
 fn of_moved_keys(
     node_client: &mut NodeClient,
     queue: &TopicMetadata,
@@ -100,8 +103,8 @@ fn of_moved_keys(
         _ => return Ok(None),
     };
     Ok(Some(format!(
-        "keys of {name} now map to other partitions, so a new job can overtake an unfinished one with its key; \
-         pause the producers{redrive} until `flumen queue stats {name}` shows no jobs"
+        "keys of {name} now map to other partitions, so a new job can overtake an unfinished one with its \
+         key; pause the producers{redrive} until `flumen queue stats {name}` shows no jobs"
     )))
 }
 
@@ -121,8 +124,8 @@ fn warnings(name: &str, old: &str, new_policy: Option<&str>, adds_partitions: bo
     });
     let partitions = (includes_compact(new) && adds_partitions).then(|| {
         format!(
-            "keys of {name} now map to other partitions; a new value or tombstone does not replace a value in \
-             the key's previous partition"
+            "keys of {name} now map to other partitions; a new value or tombstone does not replace a value \
+             in the key's previous partition"
         )
     });
     Warnings { settings: compaction.or(retention), partitions }

@@ -1,5 +1,5 @@
-//! The location of a user's client folder, and the rules that keep `flumen user` from overwriting other files or
-//! losing a password.
+//! The location of a user's client folder, and the rules that keep `flumen user` from overwriting other files
+//! or losing a password.
 
 use crate::commands::security::client_files::{self, ClientProfile, Login, PROFILE};
 use crate::commands::security::names::check_folder_name;

@@ -177,7 +177,8 @@ impl ProducerEngine {
             && self.may_close()
     }
 
-    /// A response that arrives at a closed socket resets it, which discards the records that the kernel has yet to send.
+    /// A response that arrives at a closed socket resets it, which discards the records that the kernel has
+    /// yet to send.
     fn may_close(&self) -> bool {
         self.settings.acks != Acks::None
             || !(self.session.awaits_bootstrap_node() || self.session.awaits_reauthentication())
@@ -316,8 +317,8 @@ impl ProducerEngine {
         let error = if is_recreated { another_topic(&queue.topic) } else { no_topic(&queue.topic) };
         self.fail_transaction(&error);
         if !is_recreated && self.session.may_hide_topics() {
-            // The partition reappears if the user regains its rights. A new queue starts at sequence 0, and under
-            // the same producer id the leader would take its batches for duplicates.
+            // The partition reappears if the user regains its rights. A new queue starts at sequence 0, and
+            // under the same producer id the leader would take its batches for duplicates.
             self.identity = None;
         }
         queue.send_queue.fail(&self.session.explain(error), &mut finished);

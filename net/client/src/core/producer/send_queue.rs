@@ -14,8 +14,9 @@
 //! - Until the first batch of a producer id is acked, only one batch is in flight: a node accepts an unknown
 //!   producer's first batch with any sequence number, so a later batch must not overtake it.
 //!
-//! A conditional batch is sent alone: after all earlier batches are resolved, and before any later one is sent. If it
-//! fails, the later ones are therefore certainly not appended, even where their offsets would fit.
+//! A conditional batch is sent alone: after all earlier batches are resolved, and before any later one is
+//! sent. If it fails, the later ones are therefore certainly not appended, even where their offsets would
+//! fit.
 //!
 //! No I/O and no routing.
 
@@ -235,7 +236,8 @@ impl SendQueue {
         self.next_number += 1;
     }
 
-    /// The index, bytes and expected offset of the next batch to send. Call [`SendQueue::sent`] after sending it.
+    /// The index, bytes and expected offset of the next batch to send. Call [`SendQueue::sent`] after sending
+    /// it.
     pub(crate) fn offer(
         &mut self,
         now: Moment,
@@ -352,7 +354,8 @@ impl SendQueue {
             Err(error) if error.code == Code::DuplicateSequence => {
                 (self.appended(index, AppendLocation { base_offset: None, append_time: None }), false)
             }
-            // A node with a full disk does not look for duplicates, so only a later attempt resolves the doubt.
+            // A node with a full disk does not look for duplicates, so only a later attempt resolves the
+            // doubt.
             Err(error)
                 if is_retriable(&error)
                     || error.code == Code::UnknownTopic
@@ -401,7 +404,8 @@ impl SendQueue {
     /// certainly not appended.
     fn out_of_order(&mut self, index: usize, error: Error) -> Option<Finished> {
         let batch = &mut self.batches[index];
-        // A conditional batch follows only resolved ones, so the error says nothing about its earlier attempts.
+        // A conditional batch follows only resolved ones, so the error says nothing about its earlier
+        // attempts.
         batch.maybe_appended &= batch.expected.is_some();
         let is_next = index == 0 && !self.gap && batch.base_sequence == self.acked_next;
         if is_next {

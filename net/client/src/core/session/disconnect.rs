@@ -1,4 +1,5 @@
-//! What a session does when a connection ends: it reconnects, fails over, falls back to proxying, or gives up.
+//! What a session does when a connection ends: it reconnects, fails over, falls back to proxying, or gives
+//! up.
 
 use super::{Notice, STANDBY, Session};
 use crate::core::link::{BOOTSTRAP, Endpoint};
@@ -69,8 +70,8 @@ impl Session {
         self.drop_link(place, error, false, now);
         self.routes.lost(place.node);
         if is_failed_login(error) && !is_repeated && !self.calls.has_unrepeatable_in_flight() {
-            // The bootstrap connection may be older than a password change. A new login there shows whether all
-            // nodes refuse the credentials, or only this one lags.
+            // The bootstrap connection may be older than a password change. A new login there shows whether
+            // all nodes refuse the credentials, or only this one lags.
             self.drop_links(|place| place.node == BOOTSTRAP, error, true, now);
         }
         if !self.reached.contains(&place.node) {

@@ -1,9 +1,10 @@
-//! Failover from a silent node: one that is frozen, or has lost its power or network, and so closes no connection.
+//! Failover from a silent node: one that is frozen, or has lost its power or network, and so closes no
+//! connection.
 //!
-//! A slow disk is silent too, and closing a connection has a price: a worker loses its records, and a producer without
-//! idempotence sends duplicates. A silent connection that carries records is therefore closed only once its node has lost a
-//! leadership. The bootstrap node reports that. While it is silent itself, or has stepped down without a successor, a
-//! standby connection to another node does.
+//! A slow disk is silent too, and closing a connection has a price: a worker loses its records, and a
+//! producer without idempotence sends duplicates. A silent connection that carries records is therefore
+//! closed only once its node has lost a leadership. The bootstrap node reports that. While it is silent
+//! itself, or has stepped down without a successor, a standby connection to another node does.
 
 use super::{Notice, Session};
 use crate::core::bootstrap::BootstrapNodes;
@@ -40,7 +41,8 @@ impl Standby {
         bootstrap.other(self.failures, routes.bootstrap_node().and_then(|node| routes.address(node)).as_ref())
     }
 
-    /// Whether an attempt has timed out. Each gets twice the time, so one that is slow on every node completes.
+    /// Whether an attempt has timed out. Each gets twice the time, so one that is slow on every node
+    /// completes.
     fn has_timed_out(&mut self, since: Moment, attempt: u32, now: Moment) -> bool {
         let at = since.plus(SILENCE_TIMEOUT * (1 << attempt.min(DOUBLINGS_MAX)));
         self.deadline = earlier(self.deadline, (now < at).then_some(at));
@@ -66,7 +68,8 @@ impl Session {
             .is_some_and(|connection| connection.in_flight() > 0)
     }
 
-    /// The error for a node that was silent when the sockets were last read. A node may hold a request for `long_poll`.
+    /// The error for a node that was silent when the sockets were last read. A node may hold a request for
+    /// `long_poll`.
     pub(crate) fn silent_node(&self, read_at: Moment, long_poll: Duration) -> Option<Error> {
         let is_late = |since: Moment| since.until(read_at) > SILENCE_TIMEOUT + long_poll;
         let (_, live) = self.sockets().find(|(_, live)| live.waiting_since().is_some_and(is_late))?;

@@ -1,5 +1,5 @@
-//! Lookups of the offsets at which partitions end. The high watermark in a push is no substitute: it includes open
-//! transactions, and is stale while the subscriber lags.
+//! Lookups of the offsets at which partitions end. The high watermark in a push is no substitute: it includes
+//! open transactions, and is stale while the subscriber lags.
 
 use crate::core::calls::{CallId, OnLoss, Route};
 use crate::core::moment::Moment;

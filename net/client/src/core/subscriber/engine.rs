@@ -68,7 +68,8 @@ pub struct SubscriberEngine {
     offset_calls: BTreeMap<CallId, PartId>,
     /// Requests for a log start, with the handle of the subscription that they are for.
     log_start_calls: BTreeMap<CallId, u32>,
-    /// Offsets that were deleted unread, until the caller takes them: from the first gap to the end of the last.
+    /// Offsets that were deleted unread, until the caller takes them: from the first gap to the end of the
+    /// last.
     gaps: BTreeMap<PartId, Range<Offset>>,
     /// The committed offsets under the subscription's name, once fetched.
     committed_offsets: Option<BTreeMap<RaftGroupId, Offset>>,
@@ -151,8 +152,8 @@ impl SubscriberEngine {
         self.parts.iter().filter_map(position).collect()
     }
 
-    /// The offset ranges that were deleted before they were read, since the last call. Records that compaction
-    /// removed are not reported.
+    /// The offset ranges that were deleted before they were read, since the last call. Records that
+    /// compaction removed are not reported.
     #[inline]
     pub fn take_gaps(&mut self) -> Vec<(Arc<str>, PartitionNumber, Range<Offset>)> {
         // Callers ask after every record.
@@ -525,7 +526,8 @@ impl SubscriberEngine {
         part.queue.push_back(push.batches);
     }
 
-    /// The records below `offset` that have not been received no longer exist. The position follows after the queued ones.
+    /// The records below `offset` that have not been received no longer exist. The position follows after the
+    /// queued ones.
     fn skip(&mut self, handle: u32, offset: Offset) {
         let Some(&id) = self.handles.get(&handle) else { return };
         let part = &mut self.parts[id];

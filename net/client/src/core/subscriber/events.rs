@@ -11,9 +11,11 @@ use std::sync::Arc;
 pub enum EventKind {
     /// The subscriber reads the partition from now on.
     Assigned,
-    /// The consumer group takes the partition back. No more records follow, and a commit is possible for ten seconds.
+    /// The consumer group takes the partition back. No more records follow, and a commit is possible for ten
+    /// seconds.
     Revoked,
-    /// The partition is gone without that commit, or without a revocation. Its next owner reads the uncommitted records again.
+    /// The partition is gone without that commit, or without a revocation. Its next owner reads the
+    /// uncommitted records again.
     Lost,
     /// Records were deleted before they were read.
     Gap {
@@ -43,7 +45,8 @@ pub struct PartitionEvent {
     pub kind: EventKind,
 }
 
-/// Events in order, by partition index. An application may never take them, so only a partition's latest of each kind is kept.
+/// Events in order, by partition index. An application may never take them, so only a partition's latest of
+/// each kind is kept.
 #[derive(Debug, Default)]
 pub(super) struct Events(VecDeque<(usize, EventKind)>);
 

@@ -12,8 +12,8 @@ use flumen_model::{Offset, PartitionNumber, RaftGroupId, TopicId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Credit is granted at the latest after this many bytes. A node silently caps a subscription's credit, so half of a
-/// large window might never arrive.
+/// Credit is granted at the latest after this many bytes. A node silently caps a subscription's credit, so
+/// half of a large window might never arrive.
 const GRANT_BYTES_MAX: u32 = 512 * 1024;
 
 /// The phase of a partition's subscription.

@@ -1,4 +1,5 @@
-//! One request to one name server, on a non-blocking socket of its own. Some firewalls drop the second request from a port.
+//! One request to one name server, on a non-blocking socket of its own. Some firewalls drop the second
+//! request from a port.
 
 use super::message::{DATAGRAM_BYTES_MAX, Request, Response};
 use rustix::event::epoll::EventFlags;

@@ -1,5 +1,5 @@
-//! The query for one name and address family, with its retries over all name servers. Earlier requests stay open, so a
-//! late response counts.
+//! The query for one name and address family, with its retries over all name servers. Earlier requests stay
+//! open, so a late response counts.
 
 use super::exchange::{Exchange, Transport};
 use super::message::{Request, Response};

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 /// How long the result for one address family is held back for the other (RFC 8305).
 const RESOLUTION_DELAY: Duration = Duration::from_millis(50);
-/// The wait for IPv6 addresses after those of IPv4. Where AAAA queries are dropped, it delays the failover from a dead node.
+/// The wait for IPv6 addresses after those of IPv4. Where AAAA queries are dropped, it delays the failover
+/// from a dead node.
 const LATE_IPV6_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The names to look up, and where.
@@ -72,7 +73,8 @@ impl Search {
         error
     }
 
-    /// Returns new addresses. It reads the responses before it checks the deadlines, because the caller may be late.
+    /// Returns new addresses. It reads the responses before it checks the deadlines, because the caller may
+    /// be late.
     pub(super) fn poll(&mut self, now: Moment) -> Vec<SocketAddr> {
         for mut query in std::mem::take(&mut self.queries) {
             match query.poll(now) {
@@ -118,7 +120,8 @@ impl Search {
                 time_share
             }
         };
-        // Some servers drop AAAA queries, or deny the whole name in response (RFC 4074). So only A shortens the wait.
+        // Some servers drop AAAA queries, or deny the whole name in response (RFC 4074). So only A shortens
+        // the wait.
         if family == TYPE::A {
             self.name_deadline = self.name_deadline.min(now.plus(ipv6_timeout));
         }

@@ -51,7 +51,8 @@ fn assert_error(error: &Error, code: Code, text: &str) {
     assert!(error.code == code && error.message.contains(text), "{error:?}");
 }
 
-/// Sizes around a TLS record and the read buffer. The last one is small, so that nothing follows to flush it out.
+/// Sizes around a TLS record and the read buffer. The last one is small, so that nothing follows to flush it
+/// out.
 fn large_values() -> Vec<String> {
     [1, 16_300, 16_384, 70_000, 900_000, 3].map(|bytes| "x".repeat(bytes)).into()
 }

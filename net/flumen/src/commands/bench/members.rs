@@ -33,7 +33,8 @@ impl Members for Processes {
         command.arg("--set").arg(format!("limits.disk_reserve_bytes={}", Limits::small().disk_reserve_bytes));
         // The catch-up benchmark must be able to exceed the cache.
         command.arg("--set").arg(format!("cache_bytes={}", Limits::production().cache_bytes));
-        // The released flag names, because `bench cluster --previous` passes these arguments to an older binary.
+        // The released flag names, because `bench cluster --previous` passes these arguments to an older
+        // binary.
         command.args(self.backend.iter().flat_map(|backend| ["--host", backend]));
         let initial_cluster: Vec<String> =
             member.form.iter().map(|(number, at)| format!("{number}={at}")).collect();

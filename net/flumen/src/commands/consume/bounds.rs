@@ -65,8 +65,8 @@ impl Bounds {
             let end = if is_intact { node_client.resolve(partition, OffsetSpec::End)?.min(end) } else { end };
             if end < state.high_watermark && args.until.is_none() {
                 flumen_cli::print::note(&format!(
-                    "warning: an open transaction hides the records of {}/{number} from offset {end} on; see `flumen \
-                     transaction list --open`",
+                    "warning: an open transaction hides the records of {}/{number} from offset {end} on; see \
+                     `flumen transaction list --open`",
                     topic.name
                 ));
             }

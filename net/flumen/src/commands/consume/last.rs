@@ -1,4 +1,5 @@
-//! The start offset for `--last` in a partition. With compaction or transactions, a difference of offsets is no record count.
+//! The start offset for `--last` in a partition. With compaction or transactions, a difference of offsets is
+//! no record count.
 
 use flumen_admin::node_client::NodeClient;
 use flumen_model::batch::{BatchView, Batches};

@@ -75,7 +75,8 @@ fn table(list: &JobList) -> String {
     table.to_string()
 }
 
-/// Waits for the transactions that are open now, and returns whether they have ended. A scan stops at the first of them.
+/// Waits for the transactions that are open now, and returns whether they have ended. A scan stops at the
+/// first of them.
 fn await_transactions(
     topic: &TopicMetadata,
     number: PartitionNumber,
@@ -129,7 +130,8 @@ pub(super) fn cancel(args: &CancelArgs, client: &mut NodeClient, output: OutputF
             Err(Error::new(
                 Code::Busy,
                 format!(
-                    "failed to cancel {jobs}; stop the worker, or retry when this attempt or its lock has ended"
+                    "failed to cancel {jobs}; stop the worker, or retry when this attempt or its lock has \
+                     ended"
                 ),
             ))
         }

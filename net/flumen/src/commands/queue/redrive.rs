@@ -170,7 +170,8 @@ impl Redrive {
         }
         if self.invalid_due_times > 0 {
             print::note(&format!(
-                "note: removed the header {DUE_HEADER} from {}, because it was malformed or more than {DUE_DAYS_MAX} days ahead",
+                "note: removed the header {DUE_HEADER} from {}, because it was malformed or more than \
+                 {DUE_DAYS_MAX} days ahead",
                 units::counted(self.invalid_due_times, "job")
             ));
         }
@@ -197,8 +198,8 @@ impl Redrive {
         let target = self.queue.partitions.iter().find(|partition| partition.group.0 == transfer.target);
         let Some(target) = target.cloned().filter(|_| !jobs.is_empty()) else { return Ok(()) };
         print::note(&format!(
-            "note: resuming an interrupted redrive of {}; they can be in the queue twice only if thousands of producers have \
-             written to it since",
+            "note: resuming an interrupted redrive of {}; they can be in the queue twice only if thousands \
+             of producers have written to it since",
             units::counted(jobs.len() as u64, "dead letter")
         ));
         match self.append(&target, &jobs, transfer) {
@@ -312,8 +313,8 @@ impl Redrive {
             let queue = &self.queue.name;
             let offset = jobs[0].offset;
             let message = format!(
-                "failed to move the dead letter at offset {offset} back to {queue}, after {} others: {error}; run the command \
-                 again to continue",
+                "failed to move the dead letter at offset {offset} back to {queue}, after {} others: \
+                 {error}; run the command again to continue",
                 self.records
             );
             Error::new(error.code, message)

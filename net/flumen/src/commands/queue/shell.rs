@@ -84,7 +84,8 @@ impl<'a> SimpleCommand<'a> {
     }
 }
 
-/// The simple commands up to the first construct that is not understood here, and whether that is the whole command line.
+/// The simple commands up to the first construct that is not understood here, and whether that is the whole
+/// command line.
 fn parse(command: &str) -> (Vec<SimpleCommand<'_>>, bool) {
     let mut steps = Vec::new();
     let mut step = SimpleCommand::default();

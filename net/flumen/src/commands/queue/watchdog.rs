@@ -1,5 +1,6 @@
-//! The process that kills the commands of a `queue consume --exec` worker if the worker dies. The node gives their jobs to
-//! other workers at once, so a command that ran on could finish after the next job with its key.
+//! The process that kills the commands of a `queue consume --exec` worker if the worker dies. The node gives
+//! their jobs to other workers at once, so a command that ran on could finish after the next job with its
+//! key.
 //!
 //! The commands stay in the worker's process group, where Ctrl-C reaches them and they may use the terminal.
 
@@ -11,12 +12,13 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-/// Each line of input has a pattern for the tags of the running commands, and then their pids. At its end, the script
-/// stops them and their descendants level by level, so that none forks or changes its parent, and then kills all. The tag
-/// in the environment finds a descendant whose parent has already exited.
+/// Each line of input has a pattern for the tags of the running commands, and then their pids. At its end,
+/// the script stops them and their descendants level by level, so that none forks or changes its parent, and
+/// then kills all. The tag in the environment finds a descendant whose parent has already exited.
 ///
-/// It first waits for the worker's exit, which comes after the end of the input. That exit can orphan the process group,
-/// and the kernel then hangs up on the group if a member is stopped. The command would die before its children are found.
+/// It first waits for the worker's exit, which comes after the end of the input. That exit can orphan the
+/// process group, and the kernel then hangs up on the group if a member is stopped. The command would die
+/// before its children are found.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
 level= all= polls=0

@@ -65,7 +65,11 @@ fn a_revocation_closes_open_connections_and_a_bad_list_changes_nothing() {
     files.run("cert", &["--client", "app"]);
     assert!(connect(&files.client("app")).is_err(), "the CA of the nodes admits no client");
     let [mut stolen, mut kept] = folders.each_ref().map(|folder| connect(folder).unwrap());
-    ca.shell(&format!("openssl ca -config ca.cnf -revoke {}/cert.pem; openssl ca -config ca.cnf -gencrl -crlsec 1 -out crl.pem", folders[0].display()));
+    ca.shell(&format!(
+        "openssl ca -config ca.cnf -revoke {}/cert.pem; openssl ca -config ca.cnf -gencrl -crlsec 1 -out \
+         crl.pem",
+        folders[0].display()
+    ));
     until("the connection is closed", || stolen.call(&PingRequest {}).is_err());
     until("the list is outdated", || {
         output_text(&node.run(&["cluster", "check"])).contains("due for an update")

@@ -58,8 +58,8 @@ impl<'a> Scan<'a> {
         Ok((rows, range.start..next))
     }
 
-    /// The last rows in a range, newest first. A log is only read forwards, and offsets may have no record, so the windows
-    /// grow back from the end. The first has one offset, so that every call makes progress.
+    /// The last rows in a range, newest first. A log is only read forwards, and offsets may have no record,
+    /// so the windows grow back from the end. The first has one offset, so that every call makes progress.
     pub(super) fn backwards(
         &mut self,
         number: u32,

@@ -1,5 +1,5 @@
-//! Settings of consumer groups (`consumer.*`) and share groups (`share.*`). Both may be set before the group has had a member; a
-//! share setting creates the share group.
+//! Settings of consumer groups (`consumer.*`) and share groups (`share.*`). Both may be set before the group
+//! has had a member; a share setting creates the share group.
 
 use super::ConfigEntry;
 use crate::context::RequestContext;
@@ -70,7 +70,8 @@ async fn consumer_settings_of<B: IoBackend>(
     Ok(consumer_settings(context, Some(group)).await?.pop().map(|(_, settings)| settings).unwrap_or_default())
 }
 
-/// Changes a group's settings. A request that is invalid or changes nothing creates no group and enables no feature.
+/// Changes a group's settings. A request that is invalid or changes nothing creates no group and enables no
+/// feature.
 pub(super) async fn alter_group<B: IoBackend>(
     context: &RequestContext<B>,
     name: &str,

@@ -1,5 +1,5 @@
-//! The shard of each partition that a connection fetches. A route lasts until the client changes its partition, the
-//! partition fails, or the metadata or the client's rights change.
+//! The shard of each partition that a connection fetches. A route lasts until the client changes its
+//! partition, the partition fails, or the metadata or the client's rights change.
 
 use super::Responses;
 use crate::budget::Reservation;
@@ -75,7 +75,8 @@ impl<B: IoBackend> FetchRoutes<B> {
         });
     }
 
-    /// Whether to keep the routes, and `more_bytes` with them: not if memory is short, or most are of deleted partitions.
+    /// Whether to keep the routes, and `more_bytes` with them: not if memory is short, or most are of deleted
+    /// partitions.
     pub(super) fn reserve(&mut self, context: &RequestContext<B>, more_bytes: usize) -> bool {
         let partitions = self.watched.partitions();
         partitions <= 2 * context.shard().with_view(|view| view.partition_count())

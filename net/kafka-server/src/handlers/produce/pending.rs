@@ -1,5 +1,5 @@
-//! A Produce request that waits for its acks. The shards of this core report to it directly, as they do to a native
-//! connection, and the last result completes the response.
+//! A Produce request that waits for its acks. The shards of this core report to it directly, as they do to a
+//! native connection, and the last result completes the response.
 
 use super::{ProduceState, Route, produced};
 use crate::budget::Reservation;
@@ -165,8 +165,8 @@ impl<B: IoBackend> PendingProduce<B> {
         connection.context.server.spare_produces.put(state, entries);
     }
 
-    /// Ends a request of which some batches have failed. During a leadership transfer, only the response waits for the
-    /// successor: the batches are already refused.
+    /// Ends a request of which some batches have failed. During a leadership transfer, only the response
+    /// waits for the successor: the batches are already refused.
     #[cold]
     fn fail(&self, ProduceState { mut results, routes, mut encoded, .. }: ProduceState) {
         let connection = self.connection.clone();

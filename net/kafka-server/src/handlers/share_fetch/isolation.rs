@@ -1,5 +1,5 @@
-//! The change of a running share group's isolation level. A session holds a short lease on its level, and the request
-//! that changes the setting responds only after all leases have expired.
+//! The change of a running share group's isolation level. A session holds a short lease on its level, and the
+//! request that changes the setting responds only after all leases have expired.
 
 use super::{SETTINGS_REFRESH_INTERVAL, load_group, locate_share_partition};
 use crate::context::RequestContext;
@@ -18,8 +18,8 @@ pub(super) const ISOLATION_LEASE: Duration = Duration::from_millis(250);
 /// Without a response from the coordinator in this time, the member continues with its last known level.
 pub(super) const RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long sessions may keep a level. Under `read_committed`, the leader skips aborted records without the session
-/// seeing them, so that lease lasts until the next refresh of the settings.
+/// How long sessions may keep a level. Under `read_committed`, the leader skips aborted records without the
+/// session seeing them, so that lease lasts until the next refresh of the settings.
 pub(crate) fn lease_on(reads_committed: bool) -> Duration {
     ISOLATION_LEASE + if reads_committed { SETTINGS_REFRESH_INTERVAL } else { Duration::ZERO }
 }

@@ -1,5 +1,6 @@
-//! The wait of a librdkafka member of an ordered queue. That client fetches from one broker at a time, so each idle broker
-//! would hold up a key's next job for the whole wait. An idle broker therefore responds as soon as another has a job.
+//! The wait of a librdkafka member of an ordered queue. That client fetches from one broker at a time, so
+//! each idle broker would hold up a key's next job for the whole wait. An idle broker therefore responds as
+//! soon as another has a job.
 
 use crate::context::RequestContext;
 use crate::share_session::ShareSession;

@@ -1,5 +1,5 @@
-//! The copy of a consumer group's committed offsets. It follows a rewind at the source, but never moves back an offset that
-//! a consumer has committed here since the mirror began.
+//! The copy of a consumer group's committed offsets. It follows a rewind at the source, but never moves back
+//! an offset that a consumer has committed here since the mirror began.
 
 use super::selection::{COPIED, Selection};
 use super::{GroupOutcome, Round, has_members, local_only};

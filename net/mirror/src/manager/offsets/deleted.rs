@@ -1,5 +1,5 @@
-//! The consumer groups that a mirror has copied, and that its source has deleted. Copied offsets never expire, so over the
-//! years they would fill a standby.
+//! The consumer groups that a mirror has copied, and that its source has deleted. Copied offsets never
+//! expire, so over the years they would fill a standby.
 
 use super::selection::COPIED;
 use super::{GroupOutcome, Outcome, Round};
@@ -20,8 +20,8 @@ const WARNING_PERCENT: usize = 80;
 pub(super) struct DeletedGroups {
     is_scan_due: Cell<bool>,
     names: RefCell<BTreeSet<String>>,
-    /// Those that their coordinator has confirmed as deleted. A source also leaves a group out of its listing if the
-    /// mirror's user has lost the right to it.
+    /// Those that their coordinator has confirmed as deleted. A source also leaves a group out of its listing
+    /// if the mirror's user has lost the right to it.
     confirmed: RefCell<BTreeSet<String>>,
     /// All groups of this cluster at the last scan.
     local_groups: Cell<usize>,
@@ -33,7 +33,8 @@ impl DeletedGroups {
         self.is_scan_due.update(|is_due| is_due || !self.names.borrow().contains(group));
     }
 
-    /// The copied groups that are not among the source's `listed` ones, and need a request to their coordinator.
+    /// The copied groups that are not among the source's `listed` ones, and need a request to their
+    /// coordinator.
     pub(super) async fn unconfirmed<B: IoBackend>(
         &self,
         round: &Round<'_, B>,
@@ -65,7 +66,10 @@ impl DeletedGroups {
                 ),
                 _ => "raise limits.consumer_groups_max".to_owned(),
             };
-            outcome.warnings.push(format!("this cluster has {groups} of at most {groups_max} groups, and copies no further ones at the limit; {remedy}"));
+            outcome.warnings.push(format!(
+                "this cluster has {groups} of at most {groups_max} groups, and copies no further ones at the \
+                 limit; {remedy}"
+            ));
         }
     }
 

@@ -20,8 +20,8 @@ const PAGES_MAX: (usize, usize) = (4, 400);
 /// Their requests share a pipeline. It bounds the pages that wait in memory.
 const PARTITIONS_AT_ONCE: usize = 16;
 
-/// The pages of an ordered partition that are read and not stored yet. They are stored oldest first, or a failover could
-/// repeat a job without the later ones of its key.
+/// The pages of an ordered partition that are read and not stored yet. They are stored oldest first, or a
+/// failover could repeat a job without the later ones of its key.
 type Unstored = Vec<FinishedPage>;
 
 /// The finished offsets of a partition on both sides.

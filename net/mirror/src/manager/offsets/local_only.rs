@@ -1,5 +1,6 @@
-//! The offsets that only this cluster has, and that a mirror never removes: those of local consumers, and those from the
-//! time when this cluster was the source. After a promotion, their groups skip what they would get at the source.
+//! The offsets that only this cluster has, and that a mirror never removes: those of local consumers, and
+//! those from the time when this cluster was the source. After a promotion, their groups skip what they would
+//! get at the source.
 
 use super::selection::is_own_queue;
 use super::{GroupOutcome, Outcome, Round};
@@ -72,7 +73,8 @@ pub(super) fn report_offsets<B: IoBackend>(
     if let Some((one, topic)) = mirrored.find(|(_, topic)| !is_own_queue(topic, group)) {
         outcome.set(if round.is_local_commit(&view, one) { GroupState::Local } else { GroupState::Deleted });
         outcome.note(format!(
-            "the source has no offset for it in {}/{}, but it continues at {} here; to start over, reset or delete it in this cluster",
+            "the source has no offset for it in {}/{}, but it continues at {} here; to start over, reset or \
+             delete it in this cluster",
             topic.name, one.partition, one.committed.offset
         ));
     }

@@ -1,5 +1,5 @@
-//! The first records that a copy has deleted and its source still has, after a trim or under a shorter retention. The lag
-//! does not show them, and a mirror cannot copy them again.
+//! The first records that a copy has deleted and its source still has, after a trim or under a shorter
+//! retention. The lag does not show them, and a mirror cannot copy them again.
 
 use super::Round;
 use flumen_engine::metadata::{Partition, Topic};
@@ -56,8 +56,8 @@ pub(super) fn loss_at<B: IoBackend>(
 ) -> Option<String> {
     let missing = round.missing.get(&partition.raft_group).filter(|missing| offset < missing.end)?;
     Some(format!(
-        "it skips the offsets {} to {} of {}/{}, which only the source still has; let it read them there, or copy \
-         the topic again before the promotion",
+        "it skips the offsets {} to {} of {}/{}, which only the source still has; let it read them there, or \
+         copy the topic again before the promotion",
         offset.max(missing.start),
         missing.end.0 - 1,
         topic.name,

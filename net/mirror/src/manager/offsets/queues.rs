@@ -1,5 +1,6 @@
-//! Where the workers of a source's queues continue, and where a redrive of their dead letters does. Both are log start
-//! offsets there. The fetchers move that of a queue. Dead letters stay here, so an offset tells a redrive which to skip.
+//! Where the workers of a source's queues continue, and where a redrive of their dead letters does. Both are
+//! log start offsets there. The fetchers move that of a queue. Dead letters stay here, so an offset tells a
+//! redrive which to skip.
 
 use super::activity::{self, Activity};
 use super::finished_jobs::{FinishedJobSync, only_here};
@@ -119,18 +120,23 @@ impl QueueSync {
         );
         if skipped > 0 && outcome.loss.is_none() {
             outcome.loss = Some(format!(
-                "its workers skip {skipped} jobs that were accepted or cancelled only in this cluster; to get them, before the promotion {}",
+                "its workers skip {skipped} jobs that were accepted or cancelled only in this cluster; to \
+                 get them, before the promotion {}",
                 advice::delete(name)
             ));
         }
         if jobs > 0 && outcome.status.state != GroupState::Local {
-            outcome.note(format!("its workers get the {jobs} jobs from the first unfinished one on, even those among them that are finished, unless both clusters run 0.1.3"));
+            outcome.note(format!(
+                "its workers get the {jobs} jobs from the first unfinished one on, even those among them \
+                 that are finished, unless both clusters run 0.1.3"
+            ));
         }
         Ok(())
     }
 }
 
-/// The promotion makes the topic a queue, which deletes what its own consumer group has committed, even in a rehearsal.
+/// The promotion makes the topic a queue, which deletes what its own consumer group has committed, even in a
+/// rehearsal.
 async fn check_local_commits<B: IoBackend>(
     round: &Round<'_, B>,
     queue: &Topic,

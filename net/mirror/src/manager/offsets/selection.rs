@@ -1,4 +1,5 @@
-//! The part of a source group's offsets that a mirror copies: those in its partitions, up to their high watermarks.
+//! The part of a source group's offsets that a mirror copies: those in its partitions, up to their high
+//! watermarks.
 
 use super::{GroupOutcome, Round, activity, missing};
 use crate::api::GroupState;

@@ -1,5 +1,5 @@
-//! The copy of the settings that brokers keep for groups (KIP-848, KIP-932). `share.isolation.level` decides which records
-//! a share group gets, and no client sends it.
+//! The copy of the settings that brokers keep for groups (KIP-848, KIP-932). `share.isolation.level` decides
+//! which records a share group gets, and no client sends it.
 
 use super::{GroupOutcome, Round};
 use crate::api::GroupState;
@@ -85,7 +85,8 @@ pub(in crate::manager) async fn read<B: IoBackend>(
     client.settings(ResourceKind::Group, &names, translated).await
 }
 
-/// The matching names that have settings, and are not among the `listed` groups. It needs DescribeConfigs on the cluster.
+/// The matching names that have settings, and are not among the `listed` groups. It needs DescribeConfigs on
+/// the cluster.
 async fn unlisted<B: IoBackend>(
     client: &SourceClient<B>,
     listed: &[&SourceGroup],
@@ -111,7 +112,8 @@ async fn unlisted<B: IoBackend>(
 pub(super) struct SettingsSync(RefCell<BTreeMap<String, (GroupSettings, Option<Error>)>>);
 
 impl SettingsSync {
-    /// It adds warnings about the names that have only settings. [`SettingsSync::report`] has those of groups.
+    /// It adds warnings about the names that have only settings. [`SettingsSync::report`] has those of
+    /// groups.
     pub(super) async fn run<B: IoBackend>(
         &self,
         round: &Round<'_, B>,

@@ -42,12 +42,17 @@ pub(super) async fn copy<B: IoBackend>(
     }
     if unfinished > 0 {
         outcome.note(format!(
-            "it gets the {unfinished} records from its start offsets on, even those among them that it has acknowledged at the source"
+            "it gets the {unfinished} records from its start offsets on, even those among them that it has \
+             acknowledged at the source"
         ));
     }
     if is_ahead {
         outcome.set(GroupState::Local);
-        outcome.note("it starts at later offsets in this cluster than at the source, and keeps them; if it was rewound there, reset it here too".to_owned());
+        outcome.note(
+            "it starts at later offsets in this cluster than at the source, and keeps them; if it was \
+             rewound there, reset it here too"
+                .to_owned(),
+        );
     }
     if starts.is_empty() {
         return Ok(());

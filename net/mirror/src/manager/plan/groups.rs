@@ -1,4 +1,5 @@
-//! The plan's checks of the source's groups: what would block a promotion, or change what their consumers get.
+//! The plan's checks of the source's groups: what would block a promotion, or change what their consumers
+//! get.
 
 use super::Planner;
 use crate::api::ROWS_MAX;

@@ -1,5 +1,5 @@
-//! ACLs, users and quotas as a mirror's entries. The metadata has a digest of each one that the mirror has created. An entry
-//! that an operator has created or changed here has another, so the mirror leaves it alone.
+//! ACLs, users and quotas as a mirror's entries. The metadata has a digest of each one that the mirror has
+//! created. An entry that an operator has created or changed here has another, so the mirror leaves it alone.
 
 use crate::Context;
 use crate::manager::Manager;
@@ -59,7 +59,8 @@ pub(super) fn name_of(entry: &SecurityChange) -> Option<String> {
     }
 }
 
-/// The change that removes an entry. `DeleteUser` would also remove ACLs and quotas that are not the mirror's.
+/// The change that removes an entry. `DeleteUser` would also remove ACLs and quotas that are not the
+/// mirror's.
 pub(super) fn removal(entry: &SecurityChange) -> SecurityChange {
     match entry.clone() {
         SecurityChange::AlterUser { name, upsert, .. } => SecurityChange::AlterUser {
@@ -99,7 +100,8 @@ pub(super) fn replacement(old: &SecurityChange, new: &SecurityChange) -> Securit
     }
 }
 
-/// Stores entries as the mirror's. That precedes their creation, so that no crash leaves a right that is never revoked.
+/// Stores entries as the mirror's. That precedes their creation, so that no crash leaves a right that is
+/// never revoked.
 pub(super) async fn claim<B: IoBackend>(
     context: &Context<B>,
     mirror: MirrorId,
@@ -139,7 +141,8 @@ pub(super) async fn apply<B: IoBackend>(manager: &Manager<B>, changes: Vec<Secur
     Ok(())
 }
 
-/// Drops the digests that no entry has, so that an operator's later entry of the same content is not the mirror's.
+/// Drops the digests that no entry has, so that an operator's later entry of the same content is not the
+/// mirror's.
 pub(super) async fn forget_others<B: IoBackend>(manager: &Manager<B>) -> Result<()> {
     let context = &manager.context;
     let view = manager.context.view()?;

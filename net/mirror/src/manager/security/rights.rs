@@ -54,7 +54,8 @@ pub(super) async fn follow<B: IoBackend>(
         claim_acls(context, manager.id, &valid).await?;
         acls::add(context, &valid).await.map(|()| problems.is_empty())
     };
-    // An ACL that cannot be copied must not keep revoked rights alive. It may replace a denial, so those stay.
+    // An ACL that cannot be copied must not keep revoked rights alive. It may replace a denial, so those
+    // stay.
     let added = added.await.map_err(|error| within("no further ACL is added", error));
     let mut removed = local;
     removed.retain(|acl| {

@@ -13,7 +13,8 @@ use flumen_model::security::principal_of;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// The version of a Flumen source's security tables and their users and quotas, unless the version is no newer than `known`.
+/// The version of a Flumen source's security tables and their users and quotas, unless the version is no
+/// newer than `known`.
 pub(super) async fn read<B: IoBackend>(
     client: &SourceClient<B>,
     known: u64,

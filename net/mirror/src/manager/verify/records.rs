@@ -112,7 +112,8 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         status::call_leaders(self.context, vec![self.raft_group], request).await?[&self.raft_group].clone()
     }
 
-    /// Compares the first records of a range. Returns where to continue, their number, and the first difference.
+    /// Compares the first records of a range. Returns where to continue, their number, and the first
+    /// difference.
     pub(super) async fn compare(&self, range: Range<Offset>) -> Result<(Offset, u64, Option<String>)> {
         let (their_start, theirs) = self.read_source(&range).await?;
         let (own_start, own) = self.read_local(&range).await?;

@@ -1,5 +1,5 @@
-//! The CopySnapshots request. The node takes the snapshots itself, so the time for which markers are held back does
-//! not depend on the link to the backup.
+//! The CopySnapshots request. The node takes the snapshots itself, so the time for which markers are held
+//! back does not depend on the link to the backup.
 
 use super::{chunk_at, new_copy, take_copy};
 use crate::connection::Connection;

@@ -60,7 +60,8 @@ pub(super) async fn reports<B: IoBackend>(
     responses.into_iter().filter_map(|(partition, report)| Some((partition, report.ok()?))).collect()
 }
 
-/// Starts or continues a task for some topics, or for all. Fails with [`Code::Unsupported`] if a leader is too old.
+/// Starts or continues a task for some topics, or for all. Fails with [`Code::Unsupported`] if a leader is
+/// too old.
 pub(super) async fn run<B: IoBackend>(
     context: &RequestContext<B>,
     number: u64,

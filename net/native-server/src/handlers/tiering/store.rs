@@ -62,7 +62,8 @@ pub(super) async fn set<B: IoBackend>(
     context.access.audit("set object store", &url);
     commit(context, command).await?;
     if used.is_none() && context.shard.view().store_claim().is_none() {
-        // Beside a node of release 0.1.2, the claim comes with `flumen cluster finalize`, and the status says so.
+        // Beside a node of release 0.1.2, the claim comes with `flumen cluster finalize`, and the status says
+        // so.
         let _ = change_claim(context, StoreClaim::clone).await;
     }
     if used.is_some() {
@@ -71,7 +72,8 @@ pub(super) async fn set<B: IoBackend>(
     Ok(())
 }
 
-/// Has the leaders verify the store, so that the status in the response shows a loss. A large store takes longer.
+/// Has the leaders verify the store, so that the status in the response shows a loss. A large store takes
+/// longer.
 async fn update_status<B: IoBackend>(context: &RequestContext<B>) {
     let backend = context.shard.backend();
     let number = backend.entropy();
@@ -93,7 +95,8 @@ async fn check_access<B: IoBackend>(context: &RequestContext<B>, url: &str, mark
         if let Some(problem) = problem {
             let feature = Feature::Tiering.description();
             return Err(refusal(format!(
-                "node {node} cannot use the store: {problem}; every node must run, support {feature}, and reach the same bucket or shared directory"
+                "node {node} cannot use the store: {problem}; every node must run, support {feature}, and \
+                 reach the same bucket or shared directory"
             )));
         }
     }
@@ -121,8 +124,8 @@ async fn check_contents<B: IoBackend>(
         }
         backend.sleep(POLL_INTERVAL).await;
     };
-    let remedy = "mount the store or complete its copy, and run the command again. If the objects are lost, --accept-loss \
-        continues without the missing records of all tiered topics";
+    let remedy = "mount the store or complete its copy, and run the command again. If the objects are lost, \
+        --accept-loss continues without the missing records of all tiered topics";
     for PartitionResult { topic, partition, done, result } in &results {
         if let Some(problem) = result.problem.as_deref().or((!done).then_some("the listing takes too long")) {
             return Err(refusal(format!("failed to find the objects of {topic}/{partition}: {problem}")));
@@ -141,7 +144,8 @@ async fn check_contents<B: IoBackend>(
     Ok(())
 }
 
-/// Commits a change of the latest claim. It has no effect if the controller changes the claim at the same moment.
+/// Commits a change of the latest claim. It has no effect if the controller changes the claim at the same
+/// moment.
 async fn change_claim<B: IoBackend>(
     context: &RequestContext<B>,
     change: impl Fn(&StoreClaim) -> StoreClaim,

@@ -12,8 +12,8 @@ use std::time::Duration;
 /// Leaves real clients 4 of the promised 10 seconds for their own backoff.
 const RESUMES_WITHIN: Duration = Duration::from_secs(6);
 
-/// Retries a request as Kafka's clients do: on the same connection while that is open, then on the next node. `attempt` returns
-/// whether it succeeded, or `None` when the connection has closed.
+/// Retries a request as Kafka's clients do: on the same connection while that is open, then on the next node.
+/// `attempt` returns whether it succeeded, or `None` when the connection has closed.
 async fn retry_from(three: &Three, mut node: i32, attempt: impl AsyncFn(&KafkaClient) -> Option<bool>) {
     let began = three.backend.now();
     let mut client = three.client(node).await;

@@ -1,4 +1,5 @@
-//! Tests that a deposed leader that gets little CPU serves nothing after its successor has acknowledged a write.
+//! Tests that a deposed leader that gets little CPU serves nothing after its successor has acknowledged a
+//! write.
 
 use crate::brokers::fixture::{Three, on_three, others, topic};
 use crate::brokers::offsets::{LATEST, append, list_offsets};

@@ -70,7 +70,8 @@ fn no_survivor_sends_admin_clients_to_a_dead_controller() {
     on_three(8, |three| async move {
         let dead = three.controller().await;
         three.kill(dead);
-        // librdkafka asks once, as soon as its connection breaks, and then waits for the broker that was named.
+        // librdkafka asks once, as soon as its connection breaks, and then waits for the broker that was
+        // named.
         for id in others(dead) {
             let named = three.metadata(id, &[]).await.unwrap().controller;
             assert!(three.alive().contains(&named), "node {id} names {named}");

@@ -92,7 +92,8 @@ impl Producer {
             let part = &response.responses[0].partition_responses[0];
             match part.error_code {
                 0 => assert_eq!(part.base_offset, number as i64, "a retried batch keeps its first offset"),
-                // UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER and REQUEST_TIMED_OUT: clients send again.
+                // UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER and REQUEST_TIMED_OUT: clients send
+                // again.
                 3 | 6 | 7 => return,
                 error => panic!("batch {number} failed permanently with {error}: {:?}", part.error_message),
             }

@@ -1,4 +1,5 @@
-//! Replicas that are still copying records after an outage: the ISR, and availability when no complete replica is left.
+//! Replicas that are still copying records after an outage: the ISR, and availability when no complete
+//! replica is left.
 
 use crate::cluster::client::describe;
 use crate::cluster::each;

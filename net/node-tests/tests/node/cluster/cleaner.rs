@@ -1,4 +1,5 @@
-//! Tests of compaction orders in a cluster: quiesced partitions, wrong clocks, and followers that fall behind.
+//! Tests of compaction orders in a cluster: quiesced partitions, wrong clocks, and followers that fall
+//! behind.
 
 use crate::cluster::client::{describe, fetch, produce};
 use crate::cluster::each;

@@ -18,8 +18,8 @@ enum Command {
     AcceptLoss,
 }
 
-/// Runs a script after the node has restarted without the drive. It has topic `kept` on its first drive, and `lost` on the
-/// failed one.
+/// Runs a script after the node has restarted without the drive. It has topic `kept` on its first drive, and
+/// `lost` on the failed one.
 fn after_failure<F: Future<Output = ()> + 'static>(
     size: usize,
     replicas: i16,

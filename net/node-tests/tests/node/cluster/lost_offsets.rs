@@ -1,4 +1,5 @@
-//! Tests of readers that hold an offset of lost records: they receive every record acknowledged after the loss.
+//! Tests of readers that hold an offset of lost records: they receive every record acknowledged after the
+//! loss.
 
 use crate::cluster::client::{describe, fetch, produce, text};
 use crate::cluster::nodes::{MACHINES, NATIVE, Nodes, ms};
@@ -73,7 +74,8 @@ impl Nodes {
         self.backend.sleep(ms(2_000)).await;
     }
 
-    /// What a Kafka consumer reads from an offset on. It must never have to reset its offset: by default it would skip to the end.
+    /// What a Kafka consumer reads from an offset on. It must never have to reset its offset: by default it
+    /// would skip to the end.
     async fn consume(&self, topic: &str, mut next: u64) -> Vec<String> {
         let mut values = Vec::new();
         loop {
@@ -91,7 +93,8 @@ impl Nodes {
         }
     }
 
-    /// How many records of the topic a new member of a share group acquires. The group starts at the latest offset.
+    /// How many records of the topic a new member of a share group acquires. The group starts at the latest
+    /// offset.
     async fn acquire(&self) -> i64 {
         let id = |response: MetadataResponse| response.topics.first().map(|topic| topic.topic_id);
         let topic = FetchTopic::default()
@@ -112,7 +115,8 @@ impl Nodes {
         .await
     }
 
-    /// A connection to the shard that leads a queue's partition, and the first records that a worker acquires there.
+    /// A connection to the shard that leads a queue's partition, and the first records that a worker acquires
+    /// there.
     async fn begin_work(&self, take: &TakeRequest) -> (Rc<NativeClient>, TakeReply) {
         let places = (0..MACHINES).filter(|node| self.runs(*node)).flat_map(|node| [(node, 0), (node, 1)]);
         for (node, shard) in places.cycle().take(200) {
@@ -158,7 +162,8 @@ impl Nodes {
         values
     }
 
-    /// After a loss: writes new records while the readers stay at the old log end, and checks that they get all of them.
+    /// After a loss: writes new records while the readers stay at the old log end, and checks that they get
+    /// all of them.
     async fn assert_nothing_is_skipped(&self) {
         self.within.set(ms(20_000));
         for topic in TOPICS {

@@ -11,7 +11,8 @@ fn an_error_is_returned_immediately_and_retries_are_throttled() {
         |backend| async move {
             let client = Client::connect(&backend, 4).await;
             let options = FetchOptions { wait_ms: 500, ..FetchOptions::default() };
-            // No such partition, alone and beside one that waits; an offset that is not there yet, and one that never is.
+            // No such partition, alone and beside one that waits; an offset that is not there yet, and one
+            // that never is.
             for (wanted, error) in
                 [(vec![(99, 0)], 3), (vec![(0, 77), (1, 0)], 1), (vec![(0, -5), (1, 0)], 1)]
             {

@@ -21,7 +21,8 @@ async fn served(backend: &MemHost, responses: i32, forgets: bool) -> BTreeMap<i3
     let mut paused: Vec<(i32, i64)> = Vec::new();
     for epoch in 1..=responses {
         updated.iter().for_each(|(part, _)| *count.entry(*part).or_default() += 1);
-        // Java's consumer forgets a partition while its application has records of it, and names it again then.
+        // Java's consumer forgets a partition while its application has records of it, and names it again
+        // then.
         let (wanted, forgotten) = match forgets {
             true => (
                 std::mem::replace(&mut paused, updated.clone()),

@@ -56,7 +56,8 @@ fn from_the_start() -> Vec<(i32, i64)> {
     (0..PARTITIONS as i32).map(|number| (number, 0)).collect()
 }
 
-/// The messages between cores and the task wake-ups per record at 100 records/s, without those of an idle node.
+/// The messages between cores and the task wake-ups per record at 100 records/s, without those of an idle
+/// node.
 fn cost_per_record(shards: u16) -> [f64; 2] {
     on_shards(shards, async move |backend, producer, consumer| {
         let mut offsets = from_the_start();

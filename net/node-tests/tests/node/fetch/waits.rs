@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// How long a fetch took, and what it brought, while another client writes one value a second to each of `writes`.
+/// How long a fetch took, and what it brought, while another client writes one value a second to each of
+/// `writes`.
 async fn fetch_beside(
     backend: &MemHost,
     options: FetchOptions,

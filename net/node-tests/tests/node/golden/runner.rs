@@ -25,8 +25,8 @@ pub fn checked(world: &MemWorld) -> Report {
     simulated::check(machine(world), DATA.into(), Limits::simulation()).expect("it is readable")
 }
 
-/// Runs a node on the directory, which must be there, with a client beside it; the node is stopped cleanly when the
-/// client returns.
+/// Runs a node on the directory, which must be there, with a client beside it; the node is stopped cleanly
+/// when the client returns.
 pub fn serve<T: Send + 'static, F: Future<Output = T> + 'static>(
     world: &MemWorld,
     client: impl FnOnce(MemHost, SocketAddr) -> F + Send + 'static,

@@ -17,7 +17,8 @@ use std::time::Duration;
 
 const RESUMES_WITHIN: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_millis(50);
-/// The producers by the topic that each writes. A member reads "t", a worker "q", and a subscriber the others.
+/// The producers by the topic that each writes. A member reads "t", a worker "q", and a subscriber the
+/// others.
 const PRODUCERS: [(&str, Acks, bool); 4] = [
     ("t", Acks::Quorum, true),
     ("q", Acks::Quorum, true),
@@ -87,7 +88,8 @@ impl Clients {
         }
     }
 
-    /// Returns the times until a value was read in all partitions of each topic, and until the member had committed it.
+    /// Returns the times until a value was read in all partitions of each topic, and until the member had
+    /// committed it.
     async fn exchange(&self, nodes: &Nodes, value: &[u8]) -> BTreeMap<String, Duration> {
         let began = nodes.backend.now();
         let mut read = BTreeSet::new();

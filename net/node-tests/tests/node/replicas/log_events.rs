@@ -21,8 +21,8 @@ fn captured<F: Future<Output = ()> + 'static>(main: impl Fn(Cluster) -> F + Copy
     run(0..1, main);
 }
 
-/// The lines since the last call, after enough time for elections and their summaries: those at `info` and above,
-/// and those at `debug`.
+/// The lines since the last call, after enough time for elections and their summaries: those at `info` and
+/// above, and those at `debug`.
 async fn take_log(cluster: &Cluster) -> (Vec<Line>, Vec<Line>) {
     cluster.sleep(6_000, 6_001).await;
     let of_engine = log::take().into_iter().filter(|line| line.target.starts_with("flumen_engine"));

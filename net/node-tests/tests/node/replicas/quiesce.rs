@@ -26,8 +26,9 @@ fn many_idle_partitions_send_no_more_messages_than_a_few() {
         let before = cluster.network.sent();
         cluster.sleep(10_000, 10_001).await;
         let sent = cluster.network.sent() - before;
-        // Ten heartbeats a second and their responses, from one sentinel per pair of shards and direction. A shard
-        // can have a different sentinel for each peer, and a sentinel's heartbeats go to both its followers.
+        // Ten heartbeats a second and their responses, from one sentinel per pair of shards and direction. A
+        // shard can have a different sentinel for each peer, and a sentinel's heartbeats go to both its
+        // followers.
         let sentinels = 2 * NODES as u64;
         assert!(sent <= 10 * 10 * 2 * 2 * sentinels, "{sent} messages in ten seconds");
         assert!(sent >= 10 * 10, "a sentinel must stay awake: {sent}");

@@ -1,5 +1,5 @@
-//! A fixture of simulated nodes with security, alone or as a cluster. Links are plain and count as TLS; logins,
-//! ACLs and quotas are the real code.
+//! A fixture of simulated nodes with security, alone or as a cluster. Links are plain and count as TLS;
+//! logins, ACLs and quotas are the real code.
 #![allow(dead_code, reason = "each group of tests uses a part of it")]
 
 mod admin;

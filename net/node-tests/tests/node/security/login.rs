@@ -1,4 +1,5 @@
-//! Tests of SASL logins on both protocols: mechanisms, refusals, the limits before a login, and the end of sessions.
+//! Tests of SASL logins on both protocols: mechanisms, refusals, the limits before a login, and the end of
+//! sessions.
 
 mod kerberos;
 mod limits;

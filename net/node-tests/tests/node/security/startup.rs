@@ -1,5 +1,5 @@
-//! Tests of the security mode with which a node starts: in a new cluster, in an existing one, after a crash, from
-//! a backup, and without a quorum.
+//! Tests of the security mode with which a node starts: in a new cluster, in an existing one, after a crash,
+//! from a backup, and without a quorum.
 
 use super::fixture::*;
 use crate::common::{MemHost, NativeClient};

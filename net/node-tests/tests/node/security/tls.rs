@@ -1,4 +1,5 @@
-//! Tests of real TLS on the client ports of a simulated node. Their traces differ between runs, since keys are random.
+//! Tests of real TLS on the client ports of a simulated node. Their traces differ between runs, since keys
+//! are random.
 
 use crate::common::kafka::{KafkaClient, produce};
 use crate::common::raw::{RawClient, opening, request};

@@ -1,5 +1,5 @@
-//! Tests of small native requests that ask for much: repeated names, and long pipelines whose replies are not read.
-//! Each one caps the memory that the node allocates meanwhile.
+//! Tests of small native requests that ask for much: repeated names, and long pipelines whose replies are not
+//! read. Each one caps the memory that the node allocates meanwhile.
 
 use super::*;
 use flumen_model::node::limits::Limits;
@@ -15,7 +15,8 @@ fn with_long_pipelines() -> NodeConfig {
     NodeConfig { limits, ..config(1) }
 }
 
-/// Sends a request `count` times and reads nothing for a second; then expects every reply. Returns the peak of memory.
+/// Sends a request `count` times and reads nothing for a second; then expects every reply. Returns the peak
+/// of memory.
 async fn peak_of_pipeline(backend: &MemHost, count: usize, frame: &Bytes) -> isize {
     let raw = Rc::new(RawClient::handshaken(backend, 0).await);
     let frames = frame.repeat(count);

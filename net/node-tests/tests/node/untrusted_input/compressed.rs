@@ -1,5 +1,5 @@
-//! Tests of the batch validation that both protocols share: compressed payloads, the transactional bit, and the topic
-//! setting that turns decompression off.
+//! Tests of the batch validation that both protocols share: compressed payloads, the transactional bit, and
+//! the topic setting that turns decompression off.
 
 use super::*;
 use crate::common::kafka::{KAFKA, KafkaClient, listening, produce_of};
@@ -199,7 +199,8 @@ fn many_large_batches_at_once_are_validated_in_the_memory_of_a_few() {
     let mut config = config(1);
     config.limits.uncommitted_bytes_per_group_max = 16 << 20;
     attack_with(config, 35, |backend, raft_group| async move {
-        // One raw snappy block, which is decoded as a whole: a literal up to the value's first byte, then copies of 64 bytes.
+        // One raw snappy block, which is decoded as a whole: a literal up to the value's first byte, then
+        // copies of 64 bytes.
         let literal = [record_prefix(3 << 20), vec![0]].concat();
         let header = [unsigned_varint(literal.len() + (3 << 20)), vec![(literal.len() as u8 - 1) << 2]];
         let block = [header.concat(), literal, [0xfe, 1, 0].repeat(3 << 14)].concat();

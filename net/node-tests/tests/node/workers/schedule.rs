@@ -194,7 +194,8 @@ fn a_new_job_with_a_past_due_time_does_not_hide_an_older_backlog() {
     });
 }
 
-/// A backlog of 3,000 jobs keeps the index from a reminder and its successor, until `remove` takes the reminder away.
+/// A backlog of 3,000 jobs keeps the index from a reminder and its successor, until `remove` takes the
+/// reminder away.
 fn check_time_to_live_behind_unread_reminder(remove: impl AsyncFnOnce(&Jobs) + Send + 'static) {
     with_jobs(&MemWorld::new(), &[SCHEDULED, ORDERED, ("retention.ms", "100000")], async |jobs| {
         jobs.send(Compression::None, &vec![("-", None); 3000]).await.unwrap();

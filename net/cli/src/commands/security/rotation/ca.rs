@@ -1,4 +1,5 @@
-//! `flumen security rotate-ca`. It removes only the old CA from a folder, and reissues only that CA's certificates.
+//! `flumen security rotate-ca`. It removes only the old CA from a folder, and reissues only that CA's
+//! certificates.
 
 use super::{RotationReport, folders, out_of_order, refused};
 use crate::args::security::{RotateCaArgs, RotationStep};
@@ -79,10 +80,8 @@ fn choose_cas(args: &RotateCaArgs, now: UnixMillis) -> Result<()> {
 impl Rotation<'_> {
     fn begin(&self) -> Result<&'static str> {
         self.change_trust(|trusted| trusted.with(&self.new))?;
-        Ok(
-            "Copy each folder to its machine, and restart every client with its new settings. When `flumen security \
-            status` shows the additional CA on all nodes, run `switch`.",
-        )
+        Ok("Copy each folder to its machine, and restart every client with its new settings. When `flumen \
+            security status` shows the additional CA on all nodes, run `switch`.")
     }
 
     fn switch(&self, days: Option<u32>, now: UnixMillis) -> Result<&'static str> {
@@ -90,8 +89,8 @@ impl Rotation<'_> {
         let Some(key) = folder::read(self.directory, NEW_KEY)? else {
             folder::remove(self.directory, &[CA_KEY])?;
             return Ok(
-                "Replace the certificates and keys of all nodes and clients with ones from the new CA, also in \
-                       these folders. Then run `finish`.",
+                "Replace the certificates and keys of all nodes and clients with ones from the new CA, \
+                also in these folders. Then run `finish`.",
             );
         };
         let ca = Pem::new(NEW_CA, self.new.to_pem());
@@ -111,7 +110,8 @@ impl Rotation<'_> {
                 || !info.uris.is_empty()
             {
                 return Err(refused(format!(
-                    "failed to reissue the certificate in {} with the same names; replace it with one from the new CA",
+                    "failed to reissue the certificate in {} with the same names; replace it with one from \
+                     the new CA",
                     path.display()
                 )));
             }
@@ -119,10 +119,8 @@ impl Rotation<'_> {
         }
         folder::replace(self.directory, &[(CA_KEY, key)])?;
         reissued.iter().try_for_each(|(path, issued)| client_files::replace_certificate(path, issued))?;
-        Ok(
-            "Copy each folder to its machine, and restart the clients that have a certificate. When `flumen security \
-            status` shows the new issuer on all nodes, run `finish`.",
-        )
+        Ok("Copy each folder to its machine, and restart the clients that have a certificate. When `flumen \
+            security status` shows the new issuer on all nodes, run `finish`.")
     }
 
     fn finish(&self) -> Result<&'static str> {
@@ -132,15 +130,15 @@ impl Rotation<'_> {
         }
         if let Some((path, _)) = self.old_certificates()?.first() {
             return Err(refused(format!(
-                "the certificate in {} is still from the old CA; run `switch`, or replace it with one from the new CA",
+                "the certificate in {} is still from the old CA; run `switch`, or replace it with one from \
+                 the new CA",
                 path.display()
             )));
         }
         self.change_trust(|trusted| trusted.without(&self.old))?;
         folder::remove(self.directory, &[NEW_CA, NEW_KEY])?;
-        Ok(
-            "Copy each folder to its machine. The nodes then refuse new connections with certificates of the old CA.",
-        )
+        Ok("Copy each folder to its machine. The nodes then refuse new connections with certificates of the \
+            old CA.")
     }
 
     fn check_begun(&self) -> Result<()> {

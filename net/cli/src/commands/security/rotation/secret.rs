@@ -1,4 +1,5 @@
-//! `flumen security rotate-secret`. Each step changes one file of a node, so the node never loads half of a step.
+//! `flumen security rotate-secret`. Each step changes one file of a node, so the node never loads half of a
+//! step.
 
 use super::{RotationReport, folders, out_of_order, refused};
 use crate::args::security::RotateArgs;
@@ -21,7 +22,8 @@ pub(in crate::commands::security) fn run(
             if let Some(path) = differs(PEER_SECRET, &own).or((own.len() != 1).then_some(directory)) =>
         {
             return Err(refused(format!(
-                "{} has another secret than the other folders, or one of several lines; put the cluster's secret in all",
+                "{} has another secret than the other folders, or one of several lines; put the cluster's \
+                 secret in all",
                 path.join(PEER_SECRET).display()
             )));
         }
@@ -40,10 +42,12 @@ pub(in crate::commands::security) fn run(
     }
     let next = match step {
         Begin => {
-            "Copy each folder to its node. When `flumen security status` shows `begin` for all nodes, run `switch`."
+            "Copy each folder to its node. When `flumen security status` shows `begin` for all nodes, run \
+             `switch`."
         }
         Switch => {
-            "Copy each folder to its node. When `flumen security status` shows `switch` for all nodes, run `finish`."
+            "Copy each folder to its node. When `flumen security status` shows `switch` for all nodes, run \
+             `finish`."
         }
         Finish => "Copy each folder to its node. The nodes then refuse the old secret.",
     };

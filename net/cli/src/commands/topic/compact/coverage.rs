@@ -1,5 +1,5 @@
-//! The check that a pass covers every deletion from before the command, so that exit code 0 proves erasure. A pass
-//! stops at an open transaction, and at records younger than `min.compaction.lag.ms`.
+//! The check that a pass covers every deletion from before the command, so that exit code 0 proves erasure. A
+//! pass stops at an open transaction, and at records younger than `min.compaction.lag.ms`.
 
 use crate::args::values::OffsetSpec;
 use crate::print;

@@ -1,4 +1,5 @@
-//! The progress of `flumen topic compact`: each replica's report compared with its partition's target. No I/O.
+//! The progress of `flumen topic compact`: each replica's report compared with its partition's target. No
+//! I/O.
 
 use crate::commands::topic::compaction_state::{Replica, State, is_held};
 use crate::print::units;
@@ -14,8 +15,8 @@ const LISTED_MAX: usize = 20;
 
 #[derive(Default)]
 struct PartitionProgress {
-    /// The first target that a leader accepted, or else the latest error. A later target would never be reached
-    /// while producers write.
+    /// The first target that a leader accepted, or else the latest error. A later target would never be
+    /// reached while producers write.
     target: Option<CompactionTarget>,
     replicas: Vec<ReplicaCompaction>,
     /// The size of the largest replica before the request. A follower may not have the newest records yet.
@@ -323,7 +324,8 @@ mod tests {
         assert!(progress.is_settled() && !progress.result("t").done);
         assert_eq!(
             progress.result("t").text(),
-            "t is compacted on 1 of 2 replicas: 1000 B before, 900 B now\n  t/0 on node 2: node 2 is offline\n"
+            "t is compacted on 1 of 2 replicas: 1000 B before, 900 B now\n  t/0 on node 2: node 2 is \
+             offline\n"
         );
     }
 

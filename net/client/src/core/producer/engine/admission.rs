@@ -1,4 +1,5 @@
-//! The admission of records to the send queues. Those that lack metadata, a producer id or buffer space wait in call order.
+//! The admission of records to the send queues. Those that lack metadata, a producer id or buffer space wait
+//! in call order.
 
 use super::conditional::check_not_halted;
 use super::{Obstacle, ProducerEngine};

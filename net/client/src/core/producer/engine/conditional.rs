@@ -1,5 +1,5 @@
-//! Conditional appends. After one fails, its partition is halted: everything that was sent behind it fails too,
-//! including what the application sends before it has seen the failure.
+//! Conditional appends. After one fails, its partition is halted: everything that was sent behind it fails
+//! too, including what the application sends before it has seen the failure.
 
 use super::ProducerEngine;
 use crate::core::moment::Moment;
@@ -13,7 +13,8 @@ pub(super) type Halt = (String, PartitionNumber, Error);
 
 impl ProducerEngine {
     /// Accepts records of one partition for a [conditional append](crate#conditional-appends) at `expected`.
-    /// [`ProducerEngine::next_done`] returns one result under `tag`, unless this call fails. Call `step` afterwards.
+    /// [`ProducerEngine::next_done`] returns one result under `tag`, unless this call fails. Call `step`
+    /// afterwards.
     pub fn send_at(
         &mut self,
         records: &[RecordRef<'_>],

@@ -1,5 +1,6 @@
-//! The transactions of a producer. Each has its own epoch, so it starts with new send queues, and the leaders reject
-//! the late batches of earlier ones. A commit that fails becomes an abort, so the caller has one case less to handle.
+//! The transactions of a producer. Each has its own epoch, so it starts with new send queues, and the leaders
+//! reject the late batches of earlier ones. A commit that fails becomes an abort, so the caller has one case
+//! less to handle.
 
 use super::ProducerEngine;
 use crate::core::calls::CallId;
@@ -36,7 +37,8 @@ pub(super) struct TransactionState {
     id: String,
     producer: ProducerEpoch,
     phase: Phase,
-    /// The partitions that the coordinator has added, those in the current request, and those for the next one.
+    /// The partitions that the coordinator has added, those in the current request, and those for the next
+    /// one.
     added: BTreeSet<RaftGroupId>,
     adding: BTreeSet<RaftGroupId>,
     wanted: BTreeSet<RaftGroupId>,
@@ -144,8 +146,8 @@ impl ProducerEngine {
         Ok(())
     }
 
-    /// Starts to commit the transaction, or continues a commit whose outcome is unknown. An error in `offsets`
-    /// aborts it. Call `step` afterwards.
+    /// Starts to commit the transaction, or continues a commit whose outcome is unknown. An error in
+    /// `offsets` aborts it. Call `step` afterwards.
     pub fn commit(&mut self, offsets: Result<ConsumedOffsets>, now: Moment) {
         let state = self.transaction();
         match state.phase {
@@ -190,7 +192,8 @@ impl ProducerEngine {
         Ok(())
     }
 
-    /// The result of the initialization, a commit or an abort. A commit returns the offsets that it has committed.
+    /// The result of the initialization, a commit or an abort. A commit returns the offsets that it has
+    /// committed.
     pub fn take_outcome(&mut self) -> Option<std::result::Result<ConsumedOffsets, CommitError>> {
         self.transaction().outcome.take()
     }

@@ -1,4 +1,5 @@
-//! The partitions that a subscriber reads, and its application's control over them: seek, pause and unsubscribe.
+//! The partitions that a subscriber reads, and its application's control over them: seek, pause and
+//! unsubscribe.
 
 use super::{PartId, SubscriberEngine};
 use crate::core::backoff::Backoff;
@@ -112,9 +113,9 @@ impl SubscriberEngine {
         }
     }
 
-    /// Changes the position in a partition and discards its buffered records. Directly after [`SubscriberEngine::add_topic`],
-    /// it waits for the topic's first assignment, and a read returns an error if that lacks the partition. Call `step`
-    /// afterwards.
+    /// Changes the position in a partition and discards its buffered records. Directly after
+    /// [`SubscriberEngine::add_topic`], it waits for the topic's first assignment, and a read returns an
+    /// error if that lacks the partition. Call `step` afterwards.
     pub fn seek(&mut self, topic: &str, number: PartitionNumber, to: Start, now: Moment) -> Result<()> {
         match self.assigned(topic, number)? {
             Some(id) => {
@@ -126,8 +127,8 @@ impl SubscriberEngine {
         Ok(())
     }
 
-    /// Pauses or resumes a partition until it is reassigned, or all present and future partitions of a topic. Buffered
-    /// records are kept, and flow control limits them.
+    /// Pauses or resumes a partition until it is reassigned, or all present and future partitions of a topic.
+    /// Buffered records are kept, and flow control limits them.
     pub fn set_paused(
         &mut self,
         topic: &str,
@@ -210,7 +211,8 @@ impl SubscriberEngine {
         }
     }
 
-    /// Succeeds once every partition has its position, and a member has at least one. An error is that of the next read.
+    /// Succeeds once every partition has its position, and a member has at least one. An error is that of the
+    /// next read.
     pub fn readiness(&mut self) -> Option<Result<()>> {
         let is_assigned =
             self.member.as_ref().map_or(self.pending_topics.is_empty(), |member| member.is_assigned());
@@ -226,7 +228,8 @@ impl SubscriberEngine {
         self.errors.pop_front()
     }
 
-    /// The last stable offset of any partition. After `None`, call `step`, and ask again for the same lookup's result.
+    /// The last stable offset of any partition. After `None`, call `step`, and ask again for the same
+    /// lookup's result.
     pub fn end_offset(&mut self, topic: &str, number: PartitionNumber) -> Option<Result<Offset>> {
         self.end_offsets.take(topic, number)
     }

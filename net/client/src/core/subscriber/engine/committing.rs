@@ -146,7 +146,8 @@ impl SubscriberEngine {
     /// Commits all positions; returns `None` if they are already committed. After a seek, the seek's target
     /// is committed. [`SubscriberEngine::next_committed`] returns the result. Call `step` afterwards.
     ///
-    /// The result is `UnknownMember` if a member has lost a partition with uncommitted records. The others are still committed.
+    /// The result is `UnknownMember` if a member has lost a partition with uncommitted records. The others
+    /// are still committed.
     pub fn commit(&mut self, now: Moment) -> Result<Option<CallId>> {
         self.commit_before(&[], now)
     }
@@ -158,8 +159,8 @@ impl SubscriberEngine {
         Ok(self.commit_positions(Some(id), undone, now).then_some(id))
     }
 
-    /// Like [`SubscriberEngine::commit`], for the next offset to read in one partition. It may join an unsent commit, and then
-    /// returns that one's id.
+    /// Like [`SubscriberEngine::commit`], for the next offset to read in one partition. It may join an unsent
+    /// commit, and then returns that one's id.
     pub fn commit_offset(
         &mut self,
         topic: &str,

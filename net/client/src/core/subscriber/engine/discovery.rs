@@ -1,4 +1,5 @@
-//! Periodic checks of a subscriber: partitions that were added to its topics, and gaps that an older node does not report.
+//! Periodic checks of a subscriber: partitions that were added to its topics, and gaps that an older node
+//! does not report.
 
 use super::{PartId, SubscriberEngine};
 use crate::core::calls::{CallId, OnLoss, Route};
@@ -42,7 +43,8 @@ impl SubscriberEngine {
         }
     }
 
-    /// Starts to read the partitions that the latest metadata adds. A group member gets them from its coordinator instead.
+    /// Starts to read the partitions that the latest metadata adds. A group member gets them from its
+    /// coordinator instead.
     pub(super) fn add_new_partitions(&mut self, now: Moment) {
         if self.member.is_some() {
             return;
@@ -59,8 +61,9 @@ impl SubscriberEngine {
         added.into_iter().for_each(|(name, number)| self.add_partition(&name, number, now));
     }
 
-    /// Whether a partition without a committed offset is newer than the reader, so that all of its records are unread: it appeared
-    /// while this subscriber ran, or another partition of its topic has a committed offset.
+    /// Whether a partition without a committed offset is newer than the reader, so that all of its records
+    /// are unread: it appeared while this subscriber ran, or another partition of its topic has a committed
+    /// offset.
     pub(super) fn is_added_partition(&mut self, id: PartId) -> bool {
         let part = &self.parts[id];
         let (Some(whole), Some(topic)) =
@@ -76,7 +79,8 @@ impl SubscriberEngine {
             })
     }
 
-    /// Asks a node that sends no Skip frames for the log start, if the partition waits for records below the high watermark.
+    /// Asks a node that sends no Skip frames for the log start, if the partition waits for records below the
+    /// high watermark.
     fn poll_log_start(&mut self, id: PartId, now: Moment) {
         let part = &self.parts[id];
         let (Phase::Live { place, handle }, Some((_, raft_group))) = (part.phase, part.route) else { return };

@@ -185,7 +185,11 @@ impl SubscriberEngine {
                 self.apply_assignment(&reply, now);
             }
             Err(error) if matches!(error.code, Code::UnknownMember | Code::FencedMemberEpoch) => {
-                tracing::warn!(group = self.settings.name, %error, "this member was removed from its consumer group; rejoining");
+                tracing::warn!(
+                    group = self.settings.name,
+                    %error,
+                    "this member was removed from its consumer group; rejoining"
+                );
                 member.epoch = 0;
                 self.lose_all(now);
             }
@@ -221,7 +225,8 @@ impl SubscriberEngine {
         self.revoke(|_, name| name == topic, now);
     }
 
-    /// Stops the partitions that `is_revoked` selects by id and topic name. They are released after their commit.
+    /// Stops the partitions that `is_revoked` selects by id and topic name. They are released after their
+    /// commit.
     fn revoke(&mut self, mut is_revoked: impl FnMut(&Partition, &str) -> bool, now: Moment) {
         let Some(mut member) = self.member.take() else { return };
         for (partition, id) in &member.owned {
@@ -253,8 +258,8 @@ impl SubscriberEngine {
             // The records of a deleted topic have no next owner.
             if part.route.is_some() {
                 let message = format!(
-                    "failed to commit partition {}/{}: this member has lost it, and its next owner reads again \
-                     from offset {offset}; poll and commit more often",
+                    "failed to commit partition {}/{}: this member has lost it, and its next owner reads \
+                     again from offset {offset}; poll and commit more often",
                     part.topic, part.number
                 );
                 self.commits.loss = Some(Error::new(Code::UnknownMember, message));

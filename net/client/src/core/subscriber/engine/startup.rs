@@ -191,7 +191,8 @@ impl SubscriberEngine {
             Err(error) if is_retriable(&error) || is_security_refusal(&error) => {
                 return self.retry_later(id, now);
             }
-            // The leader of an added partition may not know it yet. The refreshed metadata shows whether the topic was deleted.
+            // The leader of an added partition may not know it yet. The refreshed metadata shows whether the
+            // topic was deleted.
             Err(error) if error.code == Code::UnknownTopic => {
                 self.session.routes().invalidate();
                 return self.retry_later(id, now);

@@ -7,7 +7,8 @@ use crate::transaction::CommitError;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::{CommitAsMemberRequest, Position};
 
-/// A subscriber's uncommitted positions, and its membership, with which the coordinator fences a former owner.
+/// A subscriber's uncommitted positions, and its membership, with which the coordinator fences a former
+/// owner.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumedOffsets {
     subscription: String,
@@ -34,7 +35,8 @@ impl SubscriberEngine {
     pub fn consumed_offsets(&self) -> Result<ConsumedOffsets> {
         let is_manual = !self.commits.is_automatic();
         let Some(subscription) = self.settings.name.clone().filter(|_| is_manual) else {
-            let message = "a transaction needs a subscriber with a name, or a consumer group member without auto_commit";
+            let message = "a transaction needs a subscriber with a name, or a consumer group member without \
+                auto_commit";
             return Err(Error::new(Code::InvalidSetting, message));
         };
         let member = self.member.as_ref();

@@ -1,4 +1,5 @@
-//! A simulated Kafka 2.1 broker with one topic `t` and the group `billing`, whose logs a test writes directly.
+//! A simulated Kafka 2.1 broker with one topic `t` and the group `billing`, whose logs a test writes
+//! directly.
 
 use crate::cluster::client::text;
 use crate::cluster::nodes::ms;

@@ -1,5 +1,5 @@
-//! The cases on which Flumen and Kafka must agree. They run in order, on a broker that has the topic `orders`, the
-//! topics `old1` to `old3` to delete, and the group `billing` with a committed offset.
+//! The cases on which Flumen and Kafka must agree. They run in order, on a broker that has the topic
+//! `orders`, the topics `old1` to `old3` to delete, and the group `billing` with a committed offset.
 
 use super::probe::{HIDDEN, Probe, probe};
 use super::requests::*;
@@ -20,8 +20,8 @@ pub struct Ids {
     pub old3: TopicId,
 }
 
-/// A request with the rights that it needs. It is tried without them, with each one missing or denied, and with
-/// exactly them.
+/// A request with the rights that it needs. It is tried without them, with each one missing or denied, and
+/// with exactly them.
 pub struct Case {
     pub rights: Vec<Acl>,
     pub probe: Probe,

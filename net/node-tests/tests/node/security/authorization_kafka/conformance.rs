@@ -1,4 +1,5 @@
-//! Runs the same cases against a simulated node and, for `net/kafka-server/clients/compare-acls`, against Kafka.
+//! Runs the same cases against a simulated node and, for `net/kafka-server/clients/compare-acls`, against
+//! Kafka.
 
 use super::cases::{APP, Case, Ids, cases, denying, trials, validations};
 use super::probe::{Exchange, Probe, call, probe};

@@ -1,4 +1,5 @@
-//! Tests of throttling, in simulated time. The clients ignore throttle times, so only the node slows them down.
+//! Tests of throttling, in simulated time. The clients ignore throttle times, so only the node slows them
+//! down.
 
 use super::probe::{Exchange, call};
 use super::requests::{GROUP, TOPIC, fetch, set_config, share_fetch};
@@ -49,7 +50,8 @@ fn record_bytes(response: &FetchResponse) -> usize {
     parts.map(|part| part.records.as_ref().map_or(0, |records| records.len())).sum()
 }
 
-/// Repeats a transfer on one connection for each partition, and checks the total rate and each one's part of it.
+/// Repeats a transfer on one connection for each partition, and checks the total rate and each one's part of
+/// it.
 async fn assert_rate(
     nodes: &Rc<Secured>,
     transfer: impl AsyncFn(&KafkaClient, i32) -> usize + Copy + 'static,

@@ -145,7 +145,8 @@ fn a_denied_produce_without_acks_closes_the_connection_and_writes_nothing() {
     });
 }
 
-/// Creates the topic `orders`, and returns a partition, its leader and its followers. None of them is the controller.
+/// Creates the topic `orders`, and returns a partition, its leader and its followers. None of them is the
+/// controller.
 async fn partition_apart_from_the_controller(nodes: &Secured) -> (i32, u32, Vec<u32>) {
     let admin = nodes.kafka(1, ADMIN).await;
     let mut create = create_topic("orders", 6);
@@ -169,7 +170,8 @@ fn a_produce_that_waits_for_memory_is_refused_after_a_revocation() {
         let (partition, leader, followers) = partition_apart_from_the_controller(&nodes).await;
         let large = produce_of("orders", partition, -1, batch(&[&"x".repeat(BUDGET * 2 / 3)]));
         let app = nodes.kafka(leader, "app").await;
-        // New connections go to the cores in turn. Without the followers, each of these holds its core's budget.
+        // New connections go to the cores in turn. Without the followers, each of these holds its core's
+        // budget.
         let admins = [nodes.kafka(leader, ADMIN).await, nodes.kafka(leader, ADMIN).await];
         for follower in followers {
             nodes.cluster.set_links(nodes.machine(leader), nodes.machine(follower), Link::CUT);

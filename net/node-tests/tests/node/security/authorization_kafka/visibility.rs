@@ -1,5 +1,5 @@
-//! Tests of the rules that need more than one request: assigned topics, auto-creation, dead-letter topics, the
-//! observe mode and the audit log.
+//! Tests of the rules that need more than one request: assigned topics, auto-creation, dead-letter topics,
+//! the observe mode and the audit log.
 
 use super::probe::{HIDDEN, call, probe};
 use super::requests::*;

@@ -1,4 +1,5 @@
-//! Every request kind with no rights, with each needed right missing or denied, and with just the needed rights.
+//! Every request kind with no rights, with each needed right missing or denied, and with just the needed
+//! rights.
 
 use super::*;
 use bytes::{Bytes, BytesMut};
@@ -34,7 +35,8 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
     let producer = ProducerEpoch { epoch: 9, ..ProducerEpoch::default() };
     let on_id = |operation| (operation, ResourceType::TransactionalId, "x");
     match kind {
-        // Every connection of this test makes the first two without rights, and Credit has no reply to look at.
+        // Every connection of this test makes the first two without rights, and Credit has no reply to look
+        // at.
         K::Hello | K::Authenticate | K::Credit | K::Push | K::PushEnd | K::Led | K::Skip | K::Compacted => {
             Vec::new()
         }
@@ -314,7 +316,8 @@ fn error_in(kind: K, reply: &Bytes) -> Option<Code> {
     })
 }
 
-/// The sets of ACLs that must not be enough: none, and each right missing, denied, or replaced by weaker ones.
+/// The sets of ACLs that must not be enough: none, and each right missing, denied, or replaced by weaker
+/// ones.
 fn insufficient(needed: &[Acl]) -> Vec<Vec<Acl>> {
     let mut sets = Vec::new();
     for right in needed {
