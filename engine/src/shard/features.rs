@@ -26,17 +26,16 @@ impl<B: IoBackend> Shard<B> {
         let new = view.features() & !self.view.borrow().features() & !FEATURES_OF_MEMBERS;
         check_known(new)?;
         let is_final = new != 0 && FEATURES_BEFORE_JOURNAL_BYPASS & !view.features() == 0;
-        for feature in Feature::finalized(new).chain(is_final.then_some(Feature::JournalBypass)) {
-            while let Err(error) = self.log.enable_feature(feature).await {
-                tracing::error!(
-                    %error,
-                    feature = feature.description(),
-                    "failed to enable a cluster feature in the data directory; retrying"
-                );
-                self.backend.sleep(RETRY_INTERVAL).await;
-                if self.closing.get() {
-                    return Err(shutting_down());
-                }
+        let features =
+            Vec::from_iter(Feature::finalized(new).chain(is_final.then_some(Feature::JournalBypass)));
+        if features.is_empty() {
+            return Ok(());
+        }
+        while let Err(error) = self.log.enable_features(&features).await {
+            tracing::error!(%error, "failed to enable a cluster feature in the data directory; retrying");
+            self.backend.sleep(RETRY_INTERVAL).await;
+            if self.closing.get() {
+                return Err(shutting_down());
             }
         }
         Ok(())

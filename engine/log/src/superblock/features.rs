@@ -20,12 +20,20 @@ impl Superblock {
     /// # Errors
     /// An I/O error. Existing data is intact, but nothing that needs the feature may be written.
     pub async fn enable_feature<B: IoBackend>(backend: &B, dir: &Path, feature: Feature) -> Result<()> {
-        let taken = Superblock::update(backend, dir, |block| {
-            block.features |= feature.bit();
+        Superblock::enable_features(backend, dir, &[feature]).await
+    }
+
+    async fn enable_features<B: IoBackend>(backend: &B, dir: &Path, features: &[Feature]) -> Result<()> {
+        let updated = Superblock::update(backend, dir, |block| {
+            features.iter().for_each(|feature| block.features |= feature.bit());
             Ok(())
         });
-        if taken.await? {
-            tracing::warn!(dir = %dir.display(), feature = feature.description(),
+        if updated.await? {
+            let feature = match features {
+                [only] => only.description(),
+                _ => "the cluster's features",
+            };
+            tracing::info!(dir = %dir.display(), feature,
                 "upgraded the on-disk format; older versions of Flumen can no longer open this directory");
         }
         Ok(())
@@ -87,9 +95,17 @@ impl<B: IoBackend> ShardLog<B> {
     /// # Errors
     /// As [`Superblock::enable_feature`].
     pub async fn enable_feature(&self, feature: Feature) -> Result<()> {
-        Superblock::enable_feature(&self.backend, &self.spec.superblock_dir, feature).await?;
-        self.is_member.set(self.is_member.get() || feature == Feature::Cluster);
-        if feature == Feature::JournalBypass {
+        self.enable_features(&[feature]).await
+    }
+
+    /// Enables several features in one update.
+    ///
+    /// # Errors
+    /// As [`Superblock::enable_feature`].
+    pub async fn enable_features(&self, features: &[Feature]) -> Result<()> {
+        Superblock::enable_features(&self.backend, &self.spec.superblock_dir, features).await?;
+        self.is_member.set(self.is_member.get() || features.contains(&Feature::Cluster));
+        if features.contains(&Feature::JournalBypass) {
             self.enable_bypass();
         }
         Ok(())

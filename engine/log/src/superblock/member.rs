@@ -74,7 +74,7 @@ impl Superblock {
             Ok(())
         });
         if joined.await? {
-            tracing::warn!(dir = %dir.display(), %cluster, node = member.node.0,
+            tracing::info!(dir = %dir.display(), %cluster, node = member.node.0,
                 "the data directory has joined a cluster; older versions of Flumen can no longer open it");
         }
         Ok(())
