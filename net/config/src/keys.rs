@@ -552,6 +552,9 @@ pub(crate) fn hint_for(keys: &[Key], path: &str) -> String {
                 the file before you delete this line"
             .to_owned();
     }
+    if ["listen", "listen_address", "bind", "port", "address"].contains(&path) {
+        return "the listen addresses are kafka, native, http and peer".to_owned();
+    }
     let in_table = path.split_once('.').filter(|(table, _)| keys.iter().any(|key| key.table == *table));
     if let Some(advice) = crate::advice_for_kafka_name(in_table.map_or(path, |(_, name)| name)) {
         return format!("{advice}; see `flumen config import`");
