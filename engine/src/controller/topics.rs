@@ -71,7 +71,7 @@ impl<B: IoBackend> Controller<B> {
     ) -> Result<Command> {
         let shard = self.shard();
         let name = TopicName::new(name)?;
-        let replicas = self.view().factor_or_default(replicas, shard.limits.default_replicas);
+        let replicas = self.view().factor_or_default(replicas, &shard.limits);
         let settings = normalize(&name, TopicSettings::default().altered(pairs)?)?;
         Ok(Command::CreateTopic(CreateTopic {
             name,

@@ -3,6 +3,7 @@
 
 pub mod acl;
 pub mod cluster;
+pub mod dev;
 pub mod drive;
 mod hints;
 pub mod manual;
@@ -97,6 +98,8 @@ impl Cli {
 pub enum Command {
     /// Run a node.
     Start(StartArgs),
+    /// Run a throwaway node or cluster, for development and tests.
+    Dev(dev::DevArgs),
     /// Run a demo: start a node, create a topic, produce records and consume them.
     Quickstart(QuickstartArgs),
     /// Create, list, describe, alter, trim and delete topics.

@@ -3,7 +3,9 @@
 //! after them.
 #![forbid(unsafe_code)]
 
+mod command_watchdog;
 mod commands;
+mod dev;
 mod logging;
 mod machine;
 mod quickstart;
@@ -41,6 +43,7 @@ pub fn run() -> ExitCode {
         }
         Command::Bench(args) => commands::bench(args, &cli),
         Command::Quickstart(args) => quickstart::run(args, print::OutputFormat::of(cli.json)).into(),
+        Command::Dev(args) => dev::run(args, print::OutputFormat::of(cli.json)),
         Command::Start(args) => return start_node(&args.config).into(),
         _ => commands::run(&cli).into(),
     };

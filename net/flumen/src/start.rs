@@ -217,11 +217,25 @@ impl RunningNode {
 
     /// Fails if the node has failed or stopped.
     pub(crate) fn check(&self) -> Result<()> {
-        match self.events.try_recv() {
-            Ok(NodeEvent::Failed(error)) => Err(error),
-            _ if self.thread.is_finished() => Err(Error::new(Code::Closed, "the node has stopped")),
-            _ => Ok(()),
+        self.poll_ready().map(drop)
+    }
+
+    /// Like [`Self::check`], but returns the node's addresses once, when it has become ready.
+    pub(crate) fn poll_ready(&self) -> Result<Option<Listening>> {
+        // A node sends the cause of its failure before it stops.
+        let has_stopped = self.has_stopped();
+        for event in self.events.try_iter() {
+            match event {
+                NodeEvent::NativeOpened(_) => {}
+                NodeEvent::Ready(listening) => return Ok(Some(listening)),
+                NodeEvent::Failed(error) => return Err(error),
+            }
         }
+        if has_stopped { Err(Error::new(Code::Closed, "the node has stopped")) } else { Ok(None) }
+    }
+
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.thread.is_finished()
     }
 
     /// Asks the node to stop, and waits for it.

@@ -211,6 +211,9 @@ pub struct Limits {
     pub replace_after_ms: u64,
     /// The default replication factor: 1, 3 or 5. It is capped at the number of nodes.
     pub default_replicas: usize,
+    /// Whether a new topic's explicit replication factor is capped too, instead of refused. Only `flumen dev`
+    /// sets it.
+    pub caps_replication_factor: bool,
     /// The default number of partitions of a topic.
     pub default_partitions: u32,
     /// Whether a node that joins, or returns with an empty disk, gets its share of replicas automatically.
@@ -289,6 +292,7 @@ impl Limits {
             reassignment_bytes_max: 4 << 30,
             replace_after_ms: 15 * 60_000,
             default_replicas: FAILOVER_REPLICAS,
+            caps_replication_factor: false,
             default_partitions: 1,
             auto_balance: true,
             disk_warn_bytes: 8 << 30,

@@ -10,7 +10,7 @@ use super::topic::{Partition, PartitionRef, Replica, ShardAddress, Tombstone, To
 use super::{Mirror, Tiering};
 use crate::security::SecurityTables;
 use flumen_model::node::features::Feature;
-use flumen_model::node::limits::{FAILOVER_REPLICAS, REPLICAS_MAX};
+use flumen_model::node::limits::{FAILOVER_REPLICAS, Limits, REPLICAS_MAX};
 use flumen_model::node::live::METADATA_VOTERS;
 use flumen_model::node::topic::TopicName;
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
@@ -220,9 +220,13 @@ impl MetadataView {
     }
 
     /// Replaces a factor of −1 with `default_replicas`, unless the topic is to grow with the cluster.
-    pub fn factor_or_default(&self, requested: i16, default: usize) -> i16 {
+    /// It also applies `caps_replication_factor`.
+    pub fn factor_or_default(&self, requested: i16, limits: &Limits) -> i16 {
+        let default = limits.default_replicas;
         if requested == -1 && default != FAILOVER_REPLICAS && default <= self.size() {
             default as i16
+        } else if limits.caps_replication_factor && requested <= REPLICAS_MAX as i16 {
+            requested.min(self.size() as i16)
         } else {
             requested
         }

@@ -3,7 +3,6 @@
 mod jobs;
 mod redrive;
 mod shell;
-mod watchdog;
 mod worker;
 
 use super::consume;

@@ -132,7 +132,7 @@ async fn create_topic<B: IoBackend>(
     let view = context.view();
     let (partitions, replicas) = size_of(requested, &context.setup, &view).map_err(refused)?;
     let factor = view
-        .replication_factor(view.factor_or_default(replicas, context.shard().limits().default_replicas))
+        .replication_factor(view.factor_or_default(replicas, context.shard().limits()))
         .map_err(to_kafka)?;
     let mut settings = Vec::with_capacity(requested.configs.len());
     for pair in &requested.configs {

@@ -4,7 +4,7 @@
 //! exit with those codes too. To tell the two apart, the programs that the command line names are looked up
 //! without running them.
 
-use super::watchdog::Watchdog;
+use crate::command_watchdog::Watchdog;
 use flumen_model::{Code, Error, Result};
 use std::ffi::OsStr;
 use std::io::{Read, Write};

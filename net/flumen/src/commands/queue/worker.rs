@@ -2,7 +2,7 @@
 //! once the `--exec` command has succeeded.
 
 use super::shell;
-use super::watchdog::Watchdog;
+use crate::command_watchdog::Watchdog;
 use crate::start::stop_on_signals;
 use flumen_admin::node_client::{NodeClient, settings};
 use flumen_cli::args::queue::WorkerArgs;

@@ -1,6 +1,6 @@
 //! The process that kills the commands of a `queue consume --exec` worker if the worker dies. The node gives
 //! their jobs to other workers at once, so a command that ran on could finish after the next job with its
-//! key.
+//! key. `flumen dev` has one for its command too.
 //!
 //! The commands stay in the worker's process group, where Ctrl-C reaches them and they may use the terminal.
 
@@ -18,11 +18,14 @@ use std::sync::{Mutex, PoisonError};
 ///
 /// It first waits for the worker's exit, which comes after the end of the input. That exit can orphan the
 /// process group, and the kernel then hangs up on the group if a member is stopped. The command would die
-/// before its children are found.
+/// before its children are found. The line `now` skips that wait.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
 level= all= polls=0
-while read -r first rest; do tags=$first level=$rest; done
+while read -r first rest; do
+    [ "$first" != now ] || { polls=1000; break; }
+    tags=$first level=$rest
+done
 while [ -n "$level" ] && [ $((polls += 1)) -le 1000 ]; do
     grep -q "^PPid:[[:space:]]*$PPID\$" /proc/$$/status || break
 done
@@ -43,7 +46,7 @@ done
 [ -z "$all" ] || kill -s KILL $all
 "#;
 
-pub(super) struct Watchdog(Mutex<State>);
+pub(crate) struct Watchdog(Mutex<State>);
 
 struct State {
     process: Child,
@@ -52,7 +55,7 @@ struct State {
 }
 
 impl Watchdog {
-    pub(super) fn start() -> Result<Watchdog> {
+    pub(crate) fn start() -> Result<Watchdog> {
         let process = Command::new("sh")
             .args(["-c", SCRIPT, "flumen-watchdog"])
             .stdin(Stdio::piped())
@@ -61,13 +64,13 @@ impl Watchdog {
             .process_group(0)
             .spawn()
             .map_err(|error| {
-                Error::new(Code::InvalidRequest, format!("failed to start sh, which --exec needs: {error}"))
+                Error::new(Code::InvalidRequest, format!("failed to start sh, which supervises commands: {error}"))
             })?;
         Ok(Watchdog(Mutex::new(State { process, commands: BTreeMap::new() })))
     }
 
     /// Starts a command, and watches it until `wait` returns.
-    pub(super) fn run<T>(
+    pub(crate) fn run<T>(
         &self,
         command: &mut Command,
         wait: impl FnOnce(Child) -> io::Result<T>,
@@ -79,6 +82,16 @@ impl Watchdog {
         let result = wait(child);
         self.update(|commands| commands.remove(&pid));
         result
+    }
+
+    /// Kills the running commands and their descendants. The watchdog then exits.
+    pub(crate) fn kill_commands(&self) {
+        let process = &mut self.0.lock().unwrap_or_else(PoisonError::into_inner).process;
+        if let Some(mut input) = process.stdin.take() {
+            // Both fail only if an operator has killed the watchdog.
+            let _ = input.write_all(b"now\n");
+            let _ = process.wait();
+        }
     }
 
     fn update(&self, change: impl FnOnce(&mut BTreeMap<u32, u64>) -> Option<u64>) {
