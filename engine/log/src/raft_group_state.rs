@@ -118,28 +118,12 @@ impl RaftGroupState {
     pub fn decode(bytes: Bytes, raft_group: RaftGroupId) -> Result<RaftGroupState> {
         let mut reader = Reader::new(bytes, "a Raft group's checkpoint");
         let version = reader.u8()?;
-        if !(1..=VERSION).contains(&version) {
-            return Err(Error::new(
-                Code::Unsupported,
-                format!(
-                    "the checkpoint of Raft group {raft_group} has version {version}, but this build \
-                     reads up to {VERSION}; run a newer version of Flumen"
-                ),
-            ));
-        }
+        check_version(version, raft_group)?;
         let has_corruption = reader.u8()? != 0;
         let topic = TopicId(uuid::Uuid::from_u128(reader.u128()?));
         let partition = PartitionNumber(reader.u32()?);
         let replica = ReplicaId(reader.u64()?);
-        let index = Index(reader.u64()?);
-        let term = Term(reader.u32()?);
-        let conf_bytes = reader.bytes()?;
-        let conf = Conf::decode(&conf_bytes).map_err(|why| {
-            Error::new(
-                Code::Corrupt,
-                format!("failed to decode the configuration of Raft group {raft_group}: {why}"),
-            )
-        })?;
+        let start = decode_start(&mut reader, raft_group)?;
         let hard_state = HardState {
             term: Term(reader.u32()?),
             vote: ReplicaId(reader.u64()?),
@@ -155,15 +139,10 @@ impl RaftGroupState {
             true => Some(CorruptRange { from: Offset(reader.u64()?), to: Offset(reader.u64()?) }),
             false => None,
         };
-        let mut holes = Vec::new();
-        let hole_count = if version > 1 { reader.count(16)? } else { 0 };
-        for _ in 0..hole_count {
-            holes.push((Offset(reader.u64()?), Offset(reader.u64()?)));
-        }
+        let holes = if version > 1 { decode_holes(&mut reader)? } else { Vec::new() };
         let segments = reader.bytes()?;
         let machine = reader.bytes()?;
         reader.end()?;
-        let start = SnapshotPoint { index, term, conf };
         Ok(RaftGroupState {
             topic,
             partition,
@@ -220,6 +199,36 @@ impl RaftGroupState {
         self.holes.iter_mut().for_each(|hole| hole.0 = hole.0.max(log_start));
         self.holes.retain(|(from, to)| from < to);
     }
+}
+
+fn check_version(version: u8, raft_group: RaftGroupId) -> Result<()> {
+    if !(1..=VERSION).contains(&version) {
+        return Err(Error::new(
+            Code::Unsupported,
+            format!(
+                "the checkpoint of Raft group {raft_group} has version {version}, but this build \
+                     reads up to {VERSION}; run a newer version of Flumen"
+            ),
+        ));
+    }
+    Ok(())
+}
+
+fn decode_start(reader: &mut Reader, raft_group: RaftGroupId) -> Result<SnapshotPoint> {
+    let index = Index(reader.u64()?);
+    let term = Term(reader.u32()?);
+    let conf_bytes = reader.bytes()?;
+    let conf = Conf::decode(&conf_bytes).map_err(|why| {
+        Error::new(
+            Code::Corrupt,
+            format!("failed to decode the configuration of Raft group {raft_group}: {why}"),
+        )
+    })?;
+    Ok(SnapshotPoint { index, term, conf })
+}
+
+fn decode_holes(reader: &mut Reader) -> Result<Vec<(Offset, Offset)>> {
+    (0..reader.count(16)?).map(|_| Ok((Offset(reader.u64()?), Offset(reader.u64()?)))).collect()
 }
 
 #[cfg(test)]

@@ -113,40 +113,20 @@ impl SegmentsState {
     pub fn decode(bytes: Bytes) -> Result<SegmentsState> {
         let mut reader = Reader::new(bytes, "the segment state");
         let version = reader.u16()?;
-        if !(1..=VERSION).contains(&version) {
-            return Err(Error::new(
-                Code::Unsupported,
-                format!(
-                    "the segment state has version {version}, but this build reads up to {VERSION}; run a \
-                     newer version of Flumen"
-                ),
-            ));
-        }
+        check_version(version)?;
         let flags = reader.u16()?;
         let trimmed_below = reader.u64()?;
         let end_offset = reader.u64()?;
         let covered = (reader.u64()?, reader.u32()?);
         let horizon = (version > 1).then(|| reader.u64()).transpose()?;
-        let terms =
-            (0..reader.count(TERM_BYTES)?).map(|_| term_run(&mut reader)).collect::<Result<Vec<_>>>()?;
-        let mut sealed = (0..reader.count(SEALED_BYTES)?)
-            .map(|_| sealed(&mut reader, version > 1))
-            .collect::<Result<Vec<_>>>()?;
+        let terms = list(&mut reader, TERM_BYTES, term_run)?;
+        let mut sealed = list(&mut reader, SEALED_BYTES, |reader| sealed(reader, version > 1))?;
         let has_lost = flags & HAS_LOST != 0;
-        let lost = (0..if has_lost { reader.count(LOST_BYTES)? } else { 0 })
-            .map(|_| Ok((reader.u64()?, reader.u64()?)))
-            .collect::<Result<Vec<_>>>()?;
+        let lost = if has_lost { list(&mut reader, LOST_BYTES, lost_range)? } else { Vec::new() };
         let mut active = (flags & HAS_ACTIVE != 0).then(|| active(&mut reader)).transpose()?;
-        let pending = (0..reader.count(PENDING_BYTES_MIN)?)
-            .map(|_| pending(&mut reader))
-            .collect::<Result<Vec<_>>>()?;
+        let pending = list(&mut reader, PENDING_BYTES_MIN, pending)?;
         if flags & HAS_ABORTS != 0 {
-            let active = active
-                .iter_mut()
-                .flat_map(|active| [&mut active.abort_span, &mut active.metas[0].abort_span]);
-            for span in sealed.iter_mut().map(|segment| &mut segment.abort_span).chain(active) {
-                *span = AbortSpan(reader.u32()?);
-            }
+            read_abort_spans(&mut reader, &mut sealed, active.as_mut())?;
         }
         reader.end()?;
         let terms = Terms::from_runs(terms);
@@ -227,6 +207,42 @@ fn put_active(out: &mut BytesMut, active: &ActiveSegment) {
         out.put_slice(entry.as_bytes());
     }
     put_bytes(out, &active.tail);
+}
+
+fn check_version(version: u16) -> Result<()> {
+    if !(1..=VERSION).contains(&version) {
+        return Err(Error::new(
+            Code::Unsupported,
+            format!(
+                "the segment state has version {version}, but this build reads up to {VERSION}; run a \
+                     newer version of Flumen"
+            ),
+        ));
+    }
+    Ok(())
+}
+
+/// Reads a count, and that many items of at least `bytes_min` bytes each.
+fn list<T>(reader: &mut Reader, bytes_min: usize, item: impl Fn(&mut Reader) -> Result<T>) -> Result<Vec<T>> {
+    (0..reader.count(bytes_min)?).map(|_| item(reader)).collect()
+}
+
+/// Reads the spans in the order of [`SegmentsState::abort_spans`].
+fn read_abort_spans(
+    reader: &mut Reader,
+    sealed: &mut [SealedSegment],
+    active: Option<&mut ActiveSegment>,
+) -> Result<()> {
+    let active =
+        active.into_iter().flat_map(|active| [&mut active.abort_span, &mut active.metas[0].abort_span]);
+    for span in sealed.iter_mut().map(|segment| &mut segment.abort_span).chain(active) {
+        *span = AbortSpan(reader.u32()?);
+    }
+    Ok(())
+}
+
+fn lost_range(reader: &mut Reader) -> Result<(u64, u64)> {
+    Ok((reader.u64()?, reader.u64()?))
 }
 
 fn term_run(reader: &mut Reader) -> Result<TermRun> {
