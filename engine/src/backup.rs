@@ -233,7 +233,7 @@ impl<B: IoBackend> BackupShard<B> {
         }
         for log in logs.iter().filter(|log| log.corrupt_range().is_none()) {
             if let Some(segments) = log.segments() {
-                segments.delete_unneeded(&self.backend, log.log_start()).await?;
+                segments.compaction().delete_unneeded(&self.backend, log.log_start()).await?;
             }
         }
         Ok(())

@@ -148,7 +148,7 @@ impl<B: IoBackend> Partition<B> {
         let next_offset = Cell::new(log.high_watermark());
         let start = driver.as_ref().map_or(log.state().start.index, |driver| driver.start().index);
         let recent = RecentEntries::new(start, log.take_replayed());
-        log.segments().inspect(|segments| segments.set_recycling(!settings.is_compacted()));
+        log.segments().inspect(|segments| segments.retention().set_recycling(!settings.is_compacted()));
         Partition {
             log,
             topic,
@@ -209,7 +209,7 @@ impl<B: IoBackend> Partition<B> {
     }
 
     pub(crate) fn set_settings(&self, settings: Rc<TopicSettings>) {
-        self.log.segments().inspect(|segments| segments.set_recycling(!settings.is_compacted()));
+        self.log.segments().inspect(|segments| segments.retention().set_recycling(!settings.is_compacted()));
         *self.settings.borrow_mut() = settings;
     }
 

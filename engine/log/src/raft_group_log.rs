@@ -54,7 +54,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
         segments: Option<Segments<B>>,
     ) -> RaftGroupLog<B> {
         if let Some(segments) = &segments {
-            segments.set_missing(&state.holes);
+            segments.writer().set_missing(&state.holes);
         }
         let label = match &segments {
             Some(segments) => segments.label().clone(),
@@ -166,7 +166,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
         let holes = state.holes.len();
         state.move_log_start(to);
         if let Some(segments) = self.segments.as_ref().filter(|_| state.holes.len() < holes) {
-            segments.set_missing(&state.holes);
+            segments.writer().set_missing(&state.holes);
         }
     }
 
@@ -178,7 +178,8 @@ impl<B: IoBackend> RaftGroupLog<B> {
     /// Whether this replica has all records that a leader must serve: none is waiting for a backfill or a
     /// rewrite.
     pub fn is_complete(&self) -> bool {
-        !self.has_holes() && !self.segments.as_ref().is_some_and(Segments::needs_rewrite)
+        !self.has_holes()
+            && !self.segments.as_ref().is_some_and(|segments| segments.repairer().needs_rewrite())
     }
 
     /// Whether some records still have to be backfilled.
@@ -190,7 +191,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
     pub(crate) fn note_backfilled(&self, to: Offset) {
         let mut state = self.state.borrow_mut();
         state.note_backfilled(to);
-        self.segments.iter().for_each(|segments| segments.set_missing(&state.holes));
+        self.segments.iter().for_each(|segments| segments.writer().set_missing(&state.holes));
     }
 
     /// Records that the segments now have all records of a range, which may extend the log of a backup.
@@ -198,7 +199,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
         let mut state = self.state.borrow_mut();
         state.holes = without(&state.holes, (from, to));
         state.next_offset = state.next_offset.max(to);
-        self.segments.iter().for_each(|segments| segments.set_missing(&state.holes));
+        self.segments.iter().for_each(|segments| segments.writer().set_missing(&state.holes));
     }
 
     /// Takes the entries other than batches that recovery replayed, so that they can be sent to lagging
@@ -252,8 +253,8 @@ impl<B: IoBackend> RaftGroupLog<B> {
     /// Replaces the state with that of an installed snapshot. Stored records are kept.
     pub(crate) fn reset_to(&self, state: RaftGroupState) {
         if let Some(segments) = &self.segments {
-            segments.set_missing(&state.holes);
-            segments.replace_from(self.state().start.index.0 + 1);
+            segments.writer().set_missing(&state.holes);
+            segments.bypass().replace_from(self.state().start.index.0 + 1);
         }
         *self.state.borrow_mut() = state;
         self.forget_machine();
@@ -331,7 +332,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
         let file_seq = self.parts_from.take().unwrap_or(file_seq);
         self.checkpoint.set(Some((file_seq, index)));
         self.spans.borrow_mut().retain(|span| span.file_seq >= file_seq || span.index_max > index);
-        self.segments.iter().for_each(|segments| segments.checkpointed(index));
+        self.segments.iter().for_each(|segments| segments.bypass().checkpointed(index));
     }
 
     /// The index that the newest durable checkpoint covers.

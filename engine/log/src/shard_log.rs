@@ -227,8 +227,9 @@ impl<B: IoBackend> ShardLog<B> {
         open_files: Rc<OpenFiles<B>>,
     ) -> Rc<ShardLog<B>> {
         let sequence = backend.entropy();
-        let is_referenced =
-            |log: &&Rc<RaftGroupLog<B>>| log.segments().is_some_and(|one| one.referenced_bytes() > 0);
+        let is_referenced = |log: &&Rc<RaftGroupLog<B>>| {
+            log.segments().is_some_and(|one| one.bypass().referenced_bytes() > 0)
+        };
         let referenced = raft_groups.values().filter(is_referenced).map(|log| log.raft_group()).collect();
         Rc::new_cyclic(|this| ShardLog {
             this: this.clone(),

@@ -54,7 +54,7 @@ impl<'a, B: IoBackend> CompactedCopy<'a, B> {
             || segments.segments() as u64 > SMALL_SEGMENTS_MAX + source_bytes / BACKFILL_SEGMENT_BYTES;
         loop {
             let copied = self.copy(is_whole).await;
-            let deleted = segments.delete_aborted(&self.shard.backend).await;
+            let deleted = segments.compaction().delete_aborted(&self.shard.backend).await;
             if deleted.and(copied)? {
                 break;
             }
@@ -88,9 +88,12 @@ impl<'a, B: IoBackend> CompactedCopy<'a, B> {
                 self.check_jobs(next, &chunk, finished.as_ref().unwrap_or(&OffsetRanges::default())).await?;
             }
             // A copy from the log start offset also replaces the segment that contains that offset.
-            let older_cleaned =
-                segments.cleaned_within(log.log_start(), from).filter(|_| from > log.log_start());
-            let receiver = Receiver { cleaned_min: segments.tombstone_horizon(), older_cleaned, staged };
+            let older_cleaned = segments
+                .compaction()
+                .cleaned_within(log.log_start(), from)
+                .filter(|_| from > log.log_start());
+            let receiver =
+                Receiver { cleaned_min: segments.compaction().tombstone_horizon(), older_cleaned, staged };
             staged = match receiver.admit(next, &chunk) {
                 Admission::Accepted(staged) => staged,
                 Admission::StaleReceiver(_) => return Ok(false),

@@ -92,11 +92,11 @@ impl<B: IoBackend> CatchUp<B> {
                 );
                 this.shard.backend.sleep(RETRY_INTERVAL).await;
                 // Delete files that were fetched but not attached.
-                drop(segments.remove_orphans(&this.shard.backend).await);
+                drop(segments.retention().remove_orphans(&this.shard.backend).await);
                 // Requeue it here, because the clock does not visit a quiesced Raft group.
                 this.mark_incomplete(next);
             }
-            drop(segments.remove_postponed_orphans(&this.shard.backend).await);
+            drop(segments.retention().remove_postponed_orphans(&this.shard.backend).await);
             drop(pause);
             this.lanes[lane as usize].set((next, false));
         });

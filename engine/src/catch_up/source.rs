@@ -58,7 +58,7 @@ impl<B: IoBackend> RecordSource<B> {
         let partition = self.shard.partition(raft_group)?;
         let end = readable_end(&partition.log, from, to).map_err(|error| partition.named(error))?;
         let segments = partition.log.segments().expect("a partition has segments");
-        let read = segments.read(&self.shard.backend, budget, from, end, BACKFILL_CHUNK_BYTES).await;
+        let read = segments.reader().read(&self.shard.backend, budget, from, end, BACKFILL_CHUNK_BYTES).await;
         let runs = self.shard.check_read(&partition, read).await?;
         let last = runs.last().and_then(|run| Batches::new(run).last().map(|batch| batch.next_offset()));
         Ok(Records { runs, end: last.unwrap_or(end) })
@@ -78,13 +78,13 @@ impl<B: IoBackend> RecordSource<B> {
         let partition = self.shard.partition(raft_group)?;
         let segments = partition.log.segments().expect("a partition has segments");
         let records = loop {
-            let replacements = segments.replacements();
+            let replacements = segments.compaction().replacements();
             let records = match from < to {
                 true => self.records_within(self.shard.log.budget(), raft_group, (from, to)).await?,
                 false => Records { runs: Vec::new(), end: from },
             };
             // After a swap, the offsets below would describe other segments than those that were read.
-            if segments.replacements() == replacements {
+            if segments.compaction().replacements() == replacements {
                 break records;
             }
         };
@@ -96,8 +96,8 @@ impl<B: IoBackend> RecordSource<B> {
             return Err(partition.error(Code::OffsetOutOfRange, &message));
         }
         Ok(CompactedChunk {
-            cleaned: segments.cleaned_within(from, records.end).unwrap_or(from),
-            horizon: segments.tombstone_horizon(),
+            cleaned: segments.compaction().cleaned_within(from, records.end).unwrap_or(from),
+            horizon: segments.compaction().tombstone_horizon(),
             up_to: partition.compaction_order().unwrap_or_default().up_to,
             stored_bytes: segments.stored_bytes(),
             records,

@@ -88,8 +88,8 @@ impl<B: IoBackend> CompactedReplica<B> {
             unsealed: segments.unsealed(),
             start: self.partition.log_start(),
             end: segments.end_offset(),
-            cleaned: segments.lowest_cleaned(),
-            horizon: segments.tombstone_horizon(),
+            cleaned: segments.compaction().lowest_cleaned(),
+            horizon: segments.compaction().tombstone_horizon(),
         }
     }
 
@@ -117,7 +117,7 @@ impl<B: IoBackend> CompactedReplica<B> {
         let state = &mut *self.state.borrow_mut();
         let is_pending = self.is_pending(state, layout)
             || self.has_order_in_flight(state)
-            || self.segments().has_files_to_delete();
+            || self.segments().compaction().has_files_to_delete();
         let passed = state.progress.passed(layout);
         CompactionStatus {
             order: self.partition.compaction_order().unwrap_or_default(),

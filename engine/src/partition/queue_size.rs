@@ -62,7 +62,7 @@ impl<'a, B: IoBackend> QueueSize<'a, B> {
         } else {
             bytes_max
         };
-        segments.retained_bytes(self.partition.log_start(), self.measured.deleted.get())
+        segments.retention().retained_bytes(self.partition.log_start(), self.measured.deleted.get())
             >= stored_max.saturating_add(self.finished_tail_bytes())
     }
 
@@ -142,13 +142,14 @@ impl<'a, B: IoBackend> QueueSize<'a, B> {
     pub(crate) async fn measure(&self, backend: &B, budget: &ReadBudget) {
         let Some(segments) = self.partition.log.segments().filter(|_| self.needs_measuring()) else { return };
         let previous = self.measured.deleted.get();
+        let log_start = self.partition.log_start();
         if let Some(deleted) =
-            Box::pin(segments.deleted_prefix(backend, budget, self.partition.log_start(), previous)).await
+            Box::pin(segments.retention().deleted_prefix(backend, budget, log_start, previous)).await
         {
             self.measured.deleted.set(deleted);
         }
         if let Some(last) = self.unmeasured_tail()
-            && let Ok(runs) = Box::pin(segments.read(backend, budget, last, last.plus(1), 1)).await
+            && let Ok(runs) = Box::pin(segments.reader().read(backend, budget, last, last.plus(1), 1)).await
         {
             self.measured.finished_tail.set((last.plus(1), runs.iter().map(|run| run.len() as u64).sum()));
         }

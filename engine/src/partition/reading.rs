@@ -133,7 +133,7 @@ impl<B: IoBackend> Partition<B> {
     /// A counter that changes with each segment replacement. Batches that were read earlier may then hold
     /// removed records.
     pub fn segment_replacements(&self) -> u64 {
-        self.log.segments().map_or(0, |segments| segments.replacements())
+        self.log.segments().map_or(0, |segments| segments.compaction().replacements())
     }
 
     /// Reads from memory without waiting: shared whole batches, at most `bytes_max` but at least one batch.

@@ -227,6 +227,7 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         }
         // A read that fails is tried again in the next pass; readers and the scrubber report corruption.
         state.oldest = segments
+            .reader()
             .first_unexpired(&self.shard.backend, self.shard.log.budget(), start, cutoff)
             .await
             .ok()?;

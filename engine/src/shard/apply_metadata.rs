@@ -346,7 +346,10 @@ impl<B: IoBackend> Shard<B> {
         let mut untimed = self.partitions();
         untimed.retain(|partition| {
             partition.corruption().is_none()
-                && partition.log.segments().is_some_and(|segments| segments.has_unknown_timestamps())
+                && partition
+                    .log
+                    .segments()
+                    .is_some_and(|segments| segments.repairer().has_unknown_timestamps())
         });
         if untimed.is_empty() {
             return;
@@ -370,7 +373,7 @@ impl<B: IoBackend> Shard<B> {
 
     async fn backfill_timestamps_of(&self, partition: &Rc<Partition<B>>) -> Result<()> {
         let Some(segments) = partition.log.segments().filter(|_| !self.closing.get()) else { return Ok(()) };
-        segments.index_timestamps(&self.backend, self.log.budget()).await?;
+        segments.repairer().index_timestamps(&self.backend, self.log.budget()).await?;
         self.log.checkpoint(&partition.log, self).await
     }
 

@@ -123,9 +123,9 @@ impl<B: IoBackend> Shard<B> {
         for partition in self.partitions() {
             if let Some(segments) = partition.log.segments().filter(|_| !partition.closed.get()) {
                 self.log.trim_unreferenced(&partition.log, partition.log.log_start()).await?;
-                segments.remove_orphans(&self.backend).await?;
+                segments.retention().remove_orphans(&self.backend).await?;
                 self.log.delete_replaced(&partition.log, self).await?;
-                if let Some(index) = segments.last_referenced() {
+                if let Some(index) = segments.bypass().last_referenced() {
                     self.clean_up_after_checkpoint(&partition.log, index);
                 }
             }
@@ -146,7 +146,7 @@ impl<B: IoBackend> Shard<B> {
                 && let Err(error) = log
                     .trim(&raft_group, raft_group.log_start())
                     .await
-                    .and(segments.remove_orphans(&backend).await)
+                    .and(segments.retention().remove_orphans(&backend).await)
             {
                 tracing::warn!(%error, "failed to delete leftover files; they stay until the next restart");
             }
@@ -183,7 +183,9 @@ impl<B: IoBackend> Shard<B> {
             return Err(name.error(Code::InvalidRequest, message));
         }
         let repaired = match log.segments() {
-            Some(segments) => segments.repair(&self.backend, self.log.budget(), log.log_start()).await?,
+            Some(segments) => {
+                segments.repairer().repair(&self.backend, self.log.budget(), log.log_start()).await?
+            }
             None => RepairReport::default(),
         };
         let corruption = log.corrupt_range();

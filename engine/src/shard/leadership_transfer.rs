@@ -51,7 +51,7 @@ impl<B: IoBackend> Shard<B> {
         log_partition!(error, partition.name(), from = found.from.0, file = %corruption.file.display(), position = corruption.position,
             what = corruption.what, "stored records are corrupt; other replicas serve them while this one is \
                 repaired");
-        partition.log.segments().expect("records are stored in segments").mark_for_rewrite(found);
+        partition.log.segments().expect("records are stored in segments").repairer().mark_for_rewrite(found);
         self.jobs.catch_up.mark_incomplete(raft_group);
         self.wake(partition);
         self.transfer_leadership(partition, LeaderChangeCause::MissingRecords);

@@ -67,7 +67,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Reads from segments, and passes runs of whole batches to `sink` as they arrive; see
-    /// [`Segments::read_each`](flumen_log::segment::Segments::read_each).
+    /// [`Reader::read_each`](flumen_log::segment::Reader::read_each).
     ///
     /// # Errors
     /// As [`Shard::read`].
@@ -90,8 +90,10 @@ impl<B: IoBackend> Shard<B> {
             }
             self.log.note_cache_miss();
             let end = partition.high_watermark();
-            let read =
-                segments.read_each(&self.backend, self.log.budget(), first, end, bytes_max, sink).await;
+            let read = segments
+                .reader()
+                .read_each(&self.backend, self.log.budget(), first, end, bytes_max, sink)
+                .await;
             let is_gone = matches!(&read, Err(error) if error.code == Code::OffsetOutOfRange);
             // Retry at the new log start if a queue's records were consumed during the read.
             if !is_gone || (partition.effective_start(from) <= first && !partition.remote().serves(from)) {
@@ -136,8 +138,10 @@ impl<B: IoBackend> Shard<B> {
         // Use a separate task, so that a cancelled read does not leave this half done.
         let marked = self.backend.spawn(async move {
             let Some(segments) = partition.log.segments() else { return };
-            let found =
-                segments.find_corruption(&shard.backend, shard.log.budget(), partition.log.log_start()).await;
+            let found = segments
+                .repairer()
+                .find_corruption(&shard.backend, shard.log.budget(), partition.log.log_start())
+                .await;
             let Some(found) = found.filter(|_| !partition.closed.get()) else { return };
             if !is_sole_replica(&partition.log) {
                 return shard.fail_over_corrupt_replica(&partition, &found);
@@ -240,7 +244,8 @@ impl<B: IoBackend> Shard<B> {
             let mut found = Box::pin(self.jobs.tiering.reader.find_time(partition, from, time)).await?;
             if found.is_none() {
                 let start = from.max(remote.local_start());
-                let local = segments.offset_for_time(&self.backend, self.log.budget(), start, time).await;
+                let local =
+                    segments.reader().offset_for_time(&self.backend, self.log.budget(), start, time).await;
                 if remote.has_records() && remote.local_start() > start {
                     continue;
                 }

@@ -181,9 +181,9 @@ impl<B: IoBackend> Shard<B> {
             return Ok(Some(StableRead::new(runs, aborted, partition.isolation(isolation))));
         }
         let segments = partition.log.segments().expect("records are stored in segments");
-        let aborted = segments.aborted_in(&self.backend, self.log.budget(), &runs).await;
-        let is_compacted =
-            segments.replacements() != replacements && first.base_offset() < segments.tombstone_horizon();
+        let aborted = segments.reader().aborted_in(&self.backend, self.log.budget(), &runs).await;
+        let is_compacted = segments.compaction().replacements() != replacements
+            && first.base_offset() < segments.compaction().tombstone_horizon();
         if is_compacted || first.next_offset() <= segments.start_offset() || partition.remote().serves(from) {
             return Ok(None);
         }

@@ -9,7 +9,7 @@ use flumen_io::IoBackend;
 use flumen_log::segment::Segments;
 use flumen_model::{Offset, UnixMillis};
 
-/// The queries of [`Segments`] with the same names.
+/// The queries of [`Retention`](flumen_log::segment::Retention) with the same names.
 pub(crate) struct Expiry<'a, B: IoBackend> {
     catalog: Catalog<'a, B>,
     segments: &'a Segments<B>,
@@ -53,13 +53,13 @@ impl<'a, B: IoBackend> Expiry<'a, B> {
         let remote =
             self.expired_objects(|one| one.end > limit || !(0..cutoff.0).contains(&one.max_timestamp.0));
         let reaches_local = remote.unwrap_or(self.log_start) >= self.local_start;
-        remote.max(self.segments.expired_by_age(cutoff, limit).filter(|_| reaches_local))
+        remote.max(self.segments.retention().expired_by_age(cutoff, limit).filter(|_| reaches_local))
     }
 
     pub(crate) fn expired_by_size(&self, retention_bytes: u64) -> Option<Offset> {
         let total = self.remote.map_or(0, |all| all.end_position) + self.pending_bytes;
         self.expired_objects(|one| total.saturating_sub(one.end_position) < retention_bytes)
-            .max(self.segments.expired_by_size(retention_bytes))
+            .max(self.segments.retention().expired_by_size(retention_bytes))
     }
 
     /// It leaves out the bytes that are not uploaded, if more are in the store.
@@ -69,7 +69,7 @@ impl<'a, B: IoBackend> Expiry<'a, B> {
                 self.catalog.find(offset, |_| true).ok()?.map_or(all.end_position, |object| object.position);
             position.checked_sub(all.oldest?.position)
         });
-        self.segments.bytes_below(offset).max(remote.unwrap_or(0))
+        self.segments.retention().bytes_below(offset).max(remote.unwrap_or(0))
     }
 
     pub(crate) fn max_timestamp(&self) -> Option<UnixMillis> {

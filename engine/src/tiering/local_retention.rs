@@ -52,13 +52,13 @@ impl<B: IoBackend> LocalRetention<B> {
                 self.partition.other_replicas().into_iter().any(|place| view.is_low_on_space(place))
             });
         let by_size = if is_low { Some(0) } else { settings.local_retention_bytes() }
-            .and_then(|bytes| segments.expired_by_size(bytes));
+            .and_then(|bytes| segments.retention().expired_by_size(bytes));
         let by_age = settings.local_retention_ms().map(|ms| {
             let cutoff = UnixMillis(shard.time.corrected_time().0.saturating_sub_unsigned(ms));
             // Records with old timestamps must not make each pass start a new object and segment.
-            let sealed_end = segments.expired_by_size(0).unwrap_or_default();
+            let sealed_end = segments.retention().expired_by_size(0).unwrap_or_default();
             let appended = self.appends.borrow().older_than(shard.backend.now(), Duration::from_millis(ms));
-            segments.expired_by_age(cutoff, sealed_end).unwrap_or_default().max(appended)
+            segments.retention().expired_by_age(cutoff, sealed_end).unwrap_or_default().max(appended)
         });
         // Active segments alone can fill a drive.
         let is_full = shard.log.is_full().then(|| self.partition.high_watermark());
@@ -66,7 +66,8 @@ impl<B: IoBackend> LocalRetention<B> {
     }
 
     fn frees_space(&self, from: Offset, to: Offset) -> bool {
-        to > from && self.segments().bytes_below(to) > self.segments().bytes_below(from)
+        to > from
+            && self.segments().retention().bytes_below(to) > self.segments().retention().bytes_below(from)
     }
 
     /// Whether a segment could go if it were uploaded.

@@ -182,8 +182,8 @@ impl<'a, B: IoBackend> Publication<'a, B> {
             let from = builder.end();
             let bytes_max = BACKFILL_CHUNK_BYTES.min(bytes - builder.bytes());
             let read = async {
-                let runs = segments.read(&shard.backend, disk_budget, from, end, bytes_max).await?;
-                Ok((segments.aborted_in(&shard.backend, disk_budget, &runs).await?, runs))
+                let runs = segments.reader().read(&shard.backend, disk_budget, from, end, bytes_max).await?;
+                Ok((segments.reader().aborted_in(&shard.backend, disk_budget, &runs).await?, runs))
             }
             .await;
             partition.remote().check_leads(self.term)?;

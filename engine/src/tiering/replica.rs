@@ -219,9 +219,11 @@ impl<B: IoBackend> TieredReplica<B> {
         let segments = self.segments();
         let end = self.partition.remote().end();
         let shard = &self.context.shard;
-        let prefix =
-            segments.deleted_prefix(&shard.backend, shard.log.budget(), end, self.uploaded.get().1).await;
-        let bytes = segments.retained_bytes(end, prefix.unwrap_or_default());
+        let prefix = segments
+            .retention()
+            .deleted_prefix(&shard.backend, shard.log.budget(), end, self.uploaded.get().1)
+            .await;
+        let bytes = segments.retention().retained_bytes(end, prefix.unwrap_or_default());
         self.pending_bytes.set(if prefix.is_some() { bytes } else { bytes.min(segments.unflushed_bytes()) });
         self.uploaded.set((end, prefix.unwrap_or_default()));
     }

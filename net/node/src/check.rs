@@ -172,7 +172,7 @@ async fn add_partitions<B: IoBackend>(
             let owner = (partition.topic.clone(), partition.partition);
             let mut collector =
                 Collector { owner, corruption: &mut report.corruption, lost: &mut partition.lost };
-            segments.verify_from(backend, &budget, partition.log_start, &mut collector).await;
+            segments.repairer().verify_from(backend, &budget, partition.log_start, &mut collector).await;
             found
                 .unread
                 .get(&log.raft_group())

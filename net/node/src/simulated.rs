@@ -147,7 +147,7 @@ async fn copies_in(backend: &MemBackend, data: &DataPaths, limits: &Limits) -> R
             let mut copy = Copy { topic, partition, log_start: next, batches: Vec::new() };
             let segments = log.segments().expect("a partition has segments");
             while next < end {
-                let runs = segments.read(backend, &budget, next, end, 1 << 20).await?;
+                let runs = segments.reader().read(backend, &budget, next, end, 1 << 20).await?;
                 let last = runs.iter().flat_map(|run| Batches::new(run)).last();
                 next = last.map_or(end, |batch| batch.next_offset());
                 runs.iter().for_each(|run| copy.batches.extend_from_slice(run));
@@ -210,7 +210,7 @@ pub fn stored_replicas(
                     holes: log.missing(),
                     ordered_up_to: order.up_to,
                     ordered_horizon: order.horizon,
-                    horizon: segments.tombstone_horizon(),
+                    horizon: segments.compaction().tombstone_horizon(),
                     segments: segments.sealed_segments(),
                     unsealed_from: segments.unsealed().map(|unsealed| unsealed.base_offset),
                     batches: stored_batches(&backend, &budget, log).await,
@@ -238,7 +238,7 @@ async fn stored_batches(
     let end = log.high_watermark();
     for (hole_start, hole_end) in log.missing().into_iter().chain([(end, end)]) {
         while next < hole_start {
-            let runs = segments.read(backend, budget, next, hole_start, 1 << 20).await?;
+            let runs = segments.reader().read(backend, budget, next, hole_start, 1 << 20).await?;
             let last = runs.iter().flat_map(|run| Batches::new(run)).last();
             next = last.map_or(hole_start, |batch| batch.next_offset());
             runs.iter().for_each(|run| batches.extend_from_slice(run));

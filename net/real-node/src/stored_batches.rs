@@ -63,7 +63,7 @@ async fn send_batches(
             };
             let (mut from, end) = (log.log_start(), log.high_watermark());
             while from < end {
-                let runs = segments.read(backend, &budget, from, end, READ_BYTES).await?;
+                let runs = segments.reader().read(backend, &budget, from, end, READ_BYTES).await?;
                 let last = runs.last().and_then(|run| Batches::new(run).last());
                 let Some(last) = last else { break };
                 from = last.next_offset();

@@ -146,7 +146,7 @@ fn segments() -> Vec<Seed> {
         for number in 0..60 {
             segments.push(stored(number));
             if number % 20 == 7 {
-                segments.flush(&backend, true, roll).await.expect("the disk has no faults");
+                segments.writer().flush(&backend, true, roll).await.expect("the disk has no faults");
                 states.push(segments.state().encode());
             }
         }

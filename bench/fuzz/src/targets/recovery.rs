@@ -94,7 +94,7 @@ async fn read_all(backend: &MemBackend, log: &Rc<RaftGroupLog<MemBackend>>) -> R
     let Some(segments) = log.segments() else { return recovered };
     let (mut from, end) = (log.log_start(), log.high_watermark());
     while from < end {
-        match segments.read(backend, &budget, from, end, 1 << 20).await {
+        match segments.reader().read(backend, &budget, from, end, 1 << 20).await {
             Ok(runs) if runs.is_empty() => break,
             Ok(runs) => {
                 for run in runs {

@@ -6,12 +6,8 @@ use std::collections::BTreeMap;
 
 const METHODS_MAX: usize = 100;
 /// The larger types, with their own limits. Never raise one.
-const LARGE_TYPES: [(&str, usize); 4] = [
-    ("engine Shard", 180),
-    ("engine/log Segments", 165),
-    ("engine/log ShardLog", 115),
-    ("engine Partition", 110),
-];
+const LARGE_TYPES: [(&str, usize); 3] =
+    [("engine Shard", 180), ("engine/log ShardLog", 115), ("engine Partition", 110)];
 /// The sources of the background jobs.
 const JOBS: [&str; 7] =
     ["backup/holds", "catch_up", "compaction", "mirroring", "retention", "share_partitions", "tiering"];

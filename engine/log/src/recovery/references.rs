@@ -71,7 +71,11 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
         if let Some(segments) = log.as_ref().and_then(|log| log.segments())
             && frame.kind == FrameKind::Reference
         {
-            match segments.read_back(&self.backend, &decode(&frame)?, Offset(frame.base_offset)).await? {
+            match segments
+                .bypass()
+                .read_back(&self.backend, &decode(&frame)?, Offset(frame.base_offset))
+                .await?
+            {
                 Ok(batch) => {
                     recovery_paths::record(recovery_paths::READ_BACK);
                     frame.kind = FrameKind::Batch;

@@ -16,7 +16,7 @@ use crate::shard_log::{RollLimits, ShardLogSpec};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Lsn, Offset, RaftGroupId, Result};
-use flumen_replication::{Entry, EntryKind, SnapshotPoint};
+use flumen_replication::{Entry, EntryKind};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -90,7 +90,9 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             for (index, term, location) in
                 base.references.into_iter().filter(|(index, ..)| *index > state.start.index.0)
             {
-                segments.iter().for_each(|segments| segments.restore_reference(index, term, location));
+                segments
+                    .iter()
+                    .for_each(|segments| segments.bypass().restore_reference(index, term, location));
             }
             let log = Rc::new(RaftGroupLog::new(id, state, segments));
             raft_groups.insert(id, RaftGroupReplay::new(log, base.lsn, base.file_seq));
@@ -130,14 +132,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             return Ok(());
         };
         let is_entry = frame.kind.is_entry();
-        // A sole voter may have had peers earlier. An entry from an older term that precedes the checkpoint
-        // was truncated back then.
-        let is_overruled = |start: &SnapshotPoint| frame.index > start.index.0 && frame.term < start.term.0;
-        if is_entry
-            && raft_group.is_sole_voter
-            && lsn < raft_group.base
-            && is_overruled(&raft_group.log.state().start)
-        {
+        if is_entry && was_truncated(raft_group, lsn, frame) {
             return Ok(());
         }
         if is_entry && !raft_group.is_sole_voter {
@@ -259,7 +254,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         for log in self.unflushed.drain(..) {
             log.flush_queued.set(false);
             let segments = log.segments().expect("only partitions are queued");
-            match segments.flush(&self.backend, true, roll).await {
+            match segments.writer().flush(&self.backend, true, roll).await {
                 Ok(_) => {}
                 // A full disk must not prevent startup: fetches and deletions still work, and the journal
                 // still has the batches.
@@ -275,4 +270,14 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         }
         Ok(())
     }
+}
+
+/// Whether a sole voter's entry was truncated while it still had peers: the entry is from an older term, and
+/// precedes a checkpoint that does not cover it.
+fn was_truncated<B: IoBackend>(raft_group: &RaftGroupReplay<B>, lsn: Lsn, entry: &Frame) -> bool {
+    if !raft_group.is_sole_voter || lsn >= raft_group.base {
+        return false;
+    }
+    let start = &raft_group.log.state().start;
+    entry.index > start.index.0 && entry.term < start.term.0
 }

@@ -183,8 +183,11 @@ fn a_corrupt_raft_group_keeps_its_journal_entries_and_pins_no_journal_file() {
             assert_eq!(log.high_watermark(), Offset(15));
             let segments = log.segments().expect("a partition");
             let budget = ReadBudget::new(1 << 20, 1 << 17);
-            let read =
-                segments.read(&backend, &budget, Offset(0), Offset(15), 1 << 20).await.expect("intact");
+            let read = segments
+                .reader()
+                .read(&backend, &budget, Offset(0), Offset(15), 1 << 20)
+                .await
+                .expect("intact");
             let bytes: Vec<u8> = read.concat();
             let expected: Vec<u8> = (0..15).flat_map(|offset| entry(offset).data.to_vec()).collect();
             assert!(bytes == expected);
@@ -404,11 +407,11 @@ fn replay_does_not_append_to_a_segment_deleted_since_the_checkpoint() {
         take(2, entries(SMALL..130));
         // With the topic's own roll limits, the checkpoint's active segment is full.
         let roll = RollLimits { segment_bytes: 1, segment_ms: u64::MAX };
-        segments.flush(&backend, true, roll).await.expect("space");
+        segments.writer().flush(&backend, true, roll).await.expect("space");
         let data = Bytes::copy_from_slice(&SMALL.to_le_bytes());
         take(3, vec![Entry { index: Index(132), term: Term(1), kind: EntryKind::Command, data }]);
         log.move_log_start(Offset(SMALL));
-        segments.trim(&backend, Offset(SMALL)).await.expect("deletes");
+        segments.retention().trim(&backend, Offset(SMALL)).await.expect("deletes");
         assert_eq!(segments.start_offset(), Offset(SMALL));
         recovered.log.close();
         writer.await.expect("the disk is healthy");
@@ -417,12 +420,12 @@ fn replay_does_not_append_to_a_segment_deleted_since_the_checkpoint() {
         let (recovered, writer) = opened(&backend).await;
         let log = &recovered.raft_groups[0].log;
         let segments = log.segments().expect("a partition");
-        segments.trim(&backend, log.log_start()).await.expect("deletes");
+        segments.retention().trim(&backend, log.log_start()).await.expect("deletes");
         segments.evict(usize::MAX);
         let budget = ReadBudget::new(1 << 20, 1 << 17);
         let small = Offset(SMALL);
         let end = Offset(SMALL + 1);
-        let read = segments.read(&backend, &budget, small, end, 1).await.expect("it is not corrupt");
+        let read = segments.reader().read(&backend, &budget, small, end, 1).await.expect("it is not corrupt");
         assert_eq!(read.concat(), entries(SMALL..SMALL + 1)[0].data);
         recovered.log.close();
         writer.await.expect("the disk is healthy");

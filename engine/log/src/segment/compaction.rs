@@ -7,7 +7,28 @@ mod output;
 pub(super) mod swap;
 
 use crate::segment::files::SegmentId;
-use crate::segment::segments::Inner;
+use crate::segment::segments::{Inner, Segments};
+use flumen_io::IoBackend;
+
+/// Replaces segments, and tracks their cleaned offsets and the tombstone horizon.
+pub struct Compaction<'a, B: IoBackend> {
+    segments: &'a Segments<B>,
+}
+
+impl<B: IoBackend> Copy for Compaction<'_, B> {}
+
+impl<B: IoBackend> Clone for Compaction<'_, B> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<B: IoBackend> Segments<B> {
+    /// The compaction of this partition.
+    pub fn compaction(&self) -> Compaction<'_, B> {
+        Compaction { segments: self }
+    }
+}
 
 /// The compaction state of one partition. Only the horizon is durable.
 #[derive(Default)]

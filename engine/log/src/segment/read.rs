@@ -23,7 +23,27 @@ use flumen_model::{Code, Error, Offset, Result};
 use std::cell::Cell;
 use std::ops::Range;
 
+/// Reads batches, and looks up offsets, timestamps and aborted transactions.
+pub struct Reader<'a, B: IoBackend> {
+    segments: &'a Segments<B>,
+}
+
+impl<B: IoBackend> Copy for Reader<'_, B> {}
+
+impl<B: IoBackend> Clone for Reader<'_, B> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
 impl<B: IoBackend> Segments<B> {
+    /// The read path of this partition.
+    pub fn reader(&self) -> Reader<'_, B> {
+        Reader { segments: self }
+    }
+}
+
+impl<'a, B: IoBackend> Reader<'a, B> {
     /// Reads complete batches from the one that contains `from` (or the next one) up to the exclusive `end`,
     /// which is at most the high watermark. The result stays within `bytes_max` and one segment, but includes
     /// the first batch even if it is larger. Each returned buffer holds consecutive complete batches. The
@@ -33,7 +53,7 @@ impl<B: IoBackend> Segments<B> {
     /// `OffsetOutOfRange` if `from` is outside the stored offsets; `Corrupt`, with file and position, if the
     /// batch at `from` is corrupt; `ReadFailed` if the node is short of file descriptors or memory.
     pub async fn read(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         from: Offset,
@@ -49,11 +69,11 @@ impl<B: IoBackend> Segments<B> {
         Ok(out)
     }
 
-    /// Like [`Segments::read`], but passes the buffers to `sink` as they arrive, so that a long read needs
+    /// Like [`Reader::read`], but passes the buffers to `sink` as they arrive, so that a long read needs
     /// little memory. `sink` may wait, and returns false to stop. Buffers that it leaves in the vector are
     /// dropped.
     pub async fn read_each(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         from: Offset,
@@ -66,16 +86,16 @@ impl<B: IoBackend> Segments<B> {
         loop {
             self.check_range(from)?;
             let mut runs = Vec::new();
-            if self.cached(from, end, bytes_max, &mut runs) {
+            if self.segments.cached(from, end, bytes_max, &mut runs) {
                 if !runs.is_empty() {
                     sink(&mut runs).await;
                 }
                 return Ok(());
             }
-            let (start, stop) = self.inner().around_lost(from, end);
-            let Some(view) = self.view_at(start.0) else {
+            let (start, stop) = self.segments.inner().around_lost(from, end);
+            let Some(view) = self.segments.view_at(start.0) else {
                 // A replacement left no batch between here and the cached ones.
-                from = Offset(self.inner().cache.start());
+                from = Offset(self.segments.inner().cache.start());
                 continue;
             };
             if view.base_offset() >= stop.0 && stop < end {
@@ -85,9 +105,14 @@ impl<B: IoBackend> Segments<B> {
             }
             let fault = match self.read_view(backend, budget, &view, start..stop, bytes_max, sink).await {
                 Ok(()) => return Ok(()),
-                Err(_) if !self.is_listed(view.id()) => continue,
+                Err(_) if !self.segments.is_listed(view.id()) => continue,
                 Err(fault) if index_rebuilt => fault,
-                Err(fault) => match self.rebuild_index_after_fault(backend, budget, &view, fault).await {
+                Err(fault) => match self
+                    .segments
+                    .repairer()
+                    .rebuild_index_after_fault(backend, budget, &view, fault)
+                    .await
+                {
                     Ok(()) => {
                         index_rebuilt = true;
                         continue;
@@ -96,23 +121,14 @@ impl<B: IoBackend> Segments<B> {
                 },
             };
             // A segment that was trimmed or replaced during the read is not corrupt.
-            if self.is_listed(view.id()) {
-                return Err(self.suspect(&view, fault));
+            if self.segments.is_listed(view.id()) {
+                return Err(self.segments.repairer().suspect(&view, fault));
             }
         }
     }
 
-    /// Marks a segment for a full verification, unless the read failed because of a resource shortage.
-    pub(super) fn suspect(&self, view: &SegmentView, fault: ReadFault) -> Error {
-        let inner = &mut *self.inner_mut();
-        if fault.shortage.is_none() && !inner.rewrites.contains_key(&view.base_offset()) {
-            inner.suspects.insert(view.base_offset());
-        }
-        self.label().annotate(fault.into())
-    }
-
-    pub(super) fn check_range(&self, from: Offset) -> Result<()> {
-        let inner = self.inner();
+    pub(super) fn check_range(self, from: Offset) -> Result<()> {
+        let inner = self.segments.inner();
         let end = inner.end_offset.max(inner.trimmed_below);
         if (inner.trimmed_below..=end).contains(&from.0) {
             return Ok(());
@@ -120,19 +136,11 @@ impl<B: IoBackend> Segments<B> {
         let trimmed_below = inner.trimmed_below;
         let message =
             format!("offset {from} is out of range; the stored offsets are {trimmed_below} to {end}");
-        Err(self.label().annotate(Error::new(Code::OffsetOutOfRange, message)))
-    }
-
-    /// The segment that contains the first batch with records at or after an offset.
-    pub(super) fn view_at(&self, offset: u64) -> Option<SegmentView> {
-        let inner = self.inner();
-        let at = inner.sealed.partition_point(|segment| segment.end_offset <= offset);
-        let sealed = inner.sealed.get(at).copied().map(SegmentView::Sealed);
-        sealed.or_else(|| inner.active.clone().map(SegmentView::Active))
+        Err(self.segments.label().annotate(Error::new(Code::OffsetOutOfRange, message)))
     }
 
     async fn read_view(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         view: &SegmentView,
@@ -140,17 +148,7 @@ impl<B: IoBackend> Segments<B> {
         bytes_max: usize,
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
     ) -> Checked<()> {
-        let remainders = &self.spec.open_files.remainders;
-        let key = (self.owner, view.id(), range.start.0);
-        let remainder = remainders.borrow_mut().forget(key..=key).pop();
-        let position = match &remainder {
-            Some(remainder) => remainder.position,
-            None => self.position_near(backend, view, range.start.0).await?,
-        };
-        let mut reader = SegmentReader::new(self, backend, budget, view, position, bytes_max);
-        if let Some(remainder) = remainder {
-            reader.resume(remainder, bytes_max);
-        }
+        let (mut reader, position) = self.seek(backend, budget, view, range.start, bytes_max).await?;
         let mut splitter = BatchSplitter::new(position);
         let taken = Cell::new(0);
         let mut next = (range.start, position);
@@ -182,22 +180,48 @@ impl<B: IoBackend> Segments<B> {
             splitter.out.clear();
             match fed {
                 Err(malformed) if taken.get() == 0 => {
-                    let path = self.path_of(view.id(), FileKind::Log);
-                    return Err(ReadFault::new(&path, malformed.position, malformed.what));
+                    return Err(self.data_fault(view, malformed.position, &malformed.what));
                 }
                 Err(_) => return Ok(()),
                 Ok(()) => {}
             }
         }
-        if let Some(remainder) = reader.remainder(next.1).filter(|_| self.is_listed(view.id())) {
-            remainders.borrow_mut().put((self.owner, view.id(), next.0.0), remainder);
+        if let Some(remainder) = reader.remainder(next.1).filter(|_| self.segments.is_listed(view.id())) {
+            let key = (self.segments.owner, view.id(), next.0.0);
+            self.segments.spec.open_files.remainders.borrow_mut().put(key, remainder);
         }
         match splitter.cut_off_at() {
             Some(position) if taken.get() == 0 => {
-                let path = self.path_of(view.id(), FileKind::Log);
-                Err(ReadFault::new(&path, position, "the segment ends within a batch"))
+                Err(self.data_fault(view, position, "the segment ends within a batch"))
             }
             _ => Ok(()),
         }
+    }
+
+    /// A reader at, or shortly before, the batch with an offset, and its position. A read that continues the
+    /// previous one takes over its remaining bytes, and needs no index lookup.
+    async fn seek(
+        self,
+        backend: &'a B,
+        budget: &'a ReadBudget,
+        view: &'a SegmentView,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Checked<(SegmentReader<'a, B>, u64)> {
+        let key = (self.segments.owner, view.id(), from.0);
+        let remainder = self.segments.spec.open_files.remainders.borrow_mut().forget(key..=key).pop();
+        let position = match &remainder {
+            Some(remainder) => remainder.position,
+            None => self.position_near(backend, view, from.0).await?,
+        };
+        let mut reader = SegmentReader::new(self.segments, backend, budget, view, position, bytes_max);
+        if let Some(remainder) = remainder {
+            reader.resume(remainder, bytes_max);
+        }
+        Ok((reader, position))
+    }
+
+    fn data_fault(self, view: &SegmentView, position: u64, what: &str) -> ReadFault {
+        ReadFault::new(&self.segments.path_of(view.id(), FileKind::Log), position, what)
     }
 }

@@ -2,20 +2,22 @@
 //! no I/O. An empty one takes a few hundred bytes and has no file. It is shared on one core through an `Rc`,
 //! and no borrow of its state is held across an await.
 
+use crate::PartitionLabel;
 use crate::segment::cache::Cache;
 use crate::segment::compaction::CompactionState;
-use crate::segment::files::dir_syncs::SyncEpoch;
 use crate::segment::files::{FileKind, OpenFiles, SegmentId, path};
 use crate::segment::format::active::ActiveSegment;
 use crate::segment::format::lost_ranges::LostRanges;
 use crate::segment::format::sealed::SealedSegment;
 use crate::segment::format::state::SegmentsState;
 use crate::segment::format::terms::Terms;
-use crate::segment::repair::rewrite::RewriteRange;
+use crate::segment::read::view::SegmentView;
+use crate::segment::repair::RepairState;
+use crate::segment::retention::RetentionState;
+use crate::segment::write::WriterState;
 use crate::segment::write::bypass_state::BypassState;
 use crate::segment::write::staging::Staging;
 use crate::semaphore::Semaphore;
-use crate::{PartitionLabel, RollLimits};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
@@ -23,7 +25,6 @@ use flumen_model::batch::BatchView;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use flumen_replication::Entry;
 use std::cell::{OnceCell, Ref, RefCell, RefMut};
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -92,50 +93,28 @@ pub struct Segments<B: IoBackend> {
     pub(super) staging: OnceCell<Box<Staging<B>>>,
 }
 
+/// The segment list, which all jobs share, and the state of each job. They are in one cell, because a trim or
+/// a swap changes several of them at once.
 pub(super) struct Inner {
     /// Offsets below this are deleted.
     pub(super) trimmed_below: u64,
     /// The offset after the last pushed batch.
     pub(super) end_offset: u64,
-    /// The base offset of an active segment that accepts no more batches, because its file may be deleted or
-    /// holds replaced entries.
-    pub(super) closed: Option<u64>,
-    /// The ends of the ranges that are waiting for a backfill. A new segment starts at each.
-    pub(super) cuts: Vec<u64>,
     /// The Raft index and term of the last pushed batch.
     pub(super) covered: (u64, u32),
     pub(super) terms: Terms,
     pub(super) sealed: Vec<SealedSegment>,
     /// The corrupt ranges whose loss was accepted. Reads skip them.
     pub(super) lost: LostRanges,
-    /// The base offsets of segments in which a read found corruption, and which were not verified since.
-    pub(super) suspects: BTreeSet<u64>,
-    /// The segments to rewrite from another replica, each with its corrupt range once that is known.
-    pub(super) rewrites: BTreeMap<u64, Option<RewriteRange>>,
     /// Shared with readers, which keep their snapshot of it while flushes continue.
     pub(super) active: Option<Rc<ActiveSegment>>,
     pub(super) cache: Cache,
+    pub(super) writer: WriterState,
+    pub(super) repair: RepairState,
+    pub(super) retention: RetentionState,
     pub(super) bypass: BypassState,
     /// Allocated on first use.
     pub(super) compaction: Option<Box<CompactionState>>,
-    /// See [`Segments::set_recycling`].
-    pub(super) recycles: bool,
-    /// The roll limits of the last flush.
-    pub(super) roll: Option<RollLimits>,
-    /// The allocated size of the active segment's file; `None` until it is opened.
-    pub(super) allocated: Option<u64>,
-    /// A crash or a failed flush may have left files of the segment that the next flush starts.
-    pub(super) may_have_next_files: bool,
-    /// The files written since the last fsync.
-    pub(super) dirty: Vec<(u64, FileKind)>,
-    /// The directories with new entries since the last fsync.
-    pub(super) dirty_dirs: Vec<(PathBuf, SyncEpoch)>,
-    /// The partition's directory exists, and is either durable or in `dirty_dirs`.
-    pub(super) dir_made: bool,
-    /// An fsync failed, so the state on disk is unknown.
-    pub(super) failed: bool,
-    /// The partition is being deleted, and nothing more is written.
-    pub(super) retired: bool,
 }
 
 impl<B: IoBackend> Segments<B> {
@@ -166,7 +145,7 @@ impl<B: IoBackend> Segments<B> {
     ///
     /// The checkpoint may list files that were deleted since. So the caller must then call
     /// [`Segments::log_start_moved`], [`Segments::push`] for each batch after the covered index, and
-    /// [`Segments::trim`], in that order.
+    /// [`Retention::trim`](crate::segment::Retention::trim), in that order.
     pub fn restore(spec: SegmentsSpec<B>, state: &SegmentsState) -> Segments<B> {
         let owner = spec.open_files.new_owner();
         let placed_end = state.active.as_ref().map(|active| active.end_offset());
@@ -181,27 +160,17 @@ impl<B: IoBackend> Segments<B> {
         let inner = Inner {
             trimmed_below: state.trimmed_below,
             end_offset: state.end_offset,
-            closed: None,
-            cuts: Vec::new(),
             covered: state.covered,
             terms: state.terms.clone(),
             sealed: state.sealed.clone(),
             lost: state.lost.clone(),
-            suspects: BTreeSet::new(),
-            rewrites: BTreeMap::new(),
             active: state.active.clone(),
             cache,
+            writer: WriterState::new(on_disk),
+            repair: RepairState::default(),
+            retention: RetentionState::default(),
             bypass: BypassState::default(),
             compaction: state.horizon.map(|horizon| Box::new(CompactionState::restored(horizon))),
-            recycles: false,
-            roll: None,
-            allocated: None,
-            may_have_next_files: false,
-            dirty: Vec::new(),
-            dirty_dirs: Vec::new(),
-            dir_made: on_disk,
-            failed: false,
-            retired: false,
         };
         Segments {
             spec,
@@ -268,19 +237,21 @@ impl<B: IoBackend> Segments<B> {
     /// Tells a restored partition how far the log start offset had advanced before the restart. It does no
     /// I/O.
     ///
-    /// If the checkpoint's active segment ends below that offset, [`Segments::trim`] may have deleted it
-    /// since. The roll limits may have changed too, so it could roll at a different point now. The segment is
-    /// therefore closed, and replayed batches go to a new one.
+    /// If the checkpoint's active segment ends below that offset,
+    /// [`Retention::trim`](crate::segment::Retention::trim) may have deleted it since. The roll limits may
+    /// have changed too, so it could roll at a different point now. The segment is therefore closed, and
+    /// replayed batches go to a new one.
     pub fn log_start_moved(&self, to: Offset) {
         let inner = &mut *self.inner_mut();
         let closed =
             inner.active.as_ref().filter(|active| active.flushed_bytes > 0 && active.end_offset() <= to.0);
-        inner.closed = closed.map(|active| active.base_offset);
+        inner.writer.set_closed(closed.map(|active| active.base_offset));
     }
 
     /// The state for a checkpoint: the metadata of the flushed data, and the unflushed data inline. Right
-    /// after a forced [`Segments::flush`], the inline data is less than a block. The state may be written to
-    /// the journal only after a later call of [`Segments::sync`] has returned.
+    /// after a forced [`Writer::flush`](crate::segment::Writer::flush), the inline data is less than a block.
+    /// The state may be written to the journal only after a later call of
+    /// [`Writer::sync`](crate::segment::Writer::sync) has returned.
     pub fn state(&self) -> SegmentsState {
         let inner = self.inner();
         SegmentsState {
@@ -379,7 +350,8 @@ impl<B: IoBackend> Segments<B> {
 
     /// Reads complete batches from the cache, from the one that contains `from` (or the next one) up to the
     /// exclusive `end`. It stays within `bytes_max`, but includes the first batch even if it is larger.
-    /// Returns false, and adds nothing, on a cache miss: use [`Segments::read`] then.
+    /// Returns false, and adds nothing, on a cache miss: use [`Reader::read`](crate::segment::Reader::read)
+    /// then.
     pub fn cached(&self, from: Offset, end: Offset, bytes_max: usize, out: &mut Vec<Bytes>) -> bool {
         let inner = self.inner();
         let (from, end) = inner.around_lost(from, end);
@@ -401,6 +373,36 @@ impl<B: IoBackend> Segments<B> {
         self.inner().cache.last_evicted()
     }
 
+    /// The segment that contains the first batch with records at or after an offset.
+    pub(super) fn view_at(&self, offset: u64) -> Option<SegmentView> {
+        let inner = self.inner();
+        let at = inner.sealed.partition_point(|segment| segment.end_offset <= offset);
+        let sealed = inner.sealed.get(at).copied().map(SegmentView::Sealed);
+        sealed.or_else(|| inner.active.clone().map(SegmentView::Active))
+    }
+
+    /// Snapshots of all segments, oldest first.
+    pub(super) fn views(&self) -> Vec<SegmentView> {
+        let inner = self.inner();
+        let sealed = inner.sealed.iter().copied().map(SegmentView::Sealed);
+        sealed.chain(inner.active.iter().cloned().map(SegmentView::Active)).collect()
+    }
+
+    /// A snapshot of the segment with this base offset.
+    pub(super) fn view_of(&self, base_offset: u64) -> Option<SegmentView> {
+        self.views().into_iter().find(|view| view.base_offset() == base_offset)
+    }
+
+    /// The first offset at or after `offset` whose loss was not accepted in a repair.
+    pub fn after_loss(&self, offset: Offset) -> Offset {
+        Offset(self.inner().lost.skip(offset.0))
+    }
+
+    /// Whether a repair has accepted the loss of a record in a range.
+    pub fn has_loss_in(&self, from: Offset, to: Offset) -> bool {
+        from < to && self.inner().lost.next_from(from.0).is_some_and(|lost| lost < to.0)
+    }
+
     /// The first offset at or after this one that is not lost.
     #[cfg(test)]
     pub(super) fn skip_lost(&self, offset: Offset) -> Offset {
@@ -414,16 +416,21 @@ impl<B: IoBackend> Segments<B> {
             Box::pin(part.retire()).await;
         }
         let _write_lock = self.write_lock.acquire(1).await;
-        self.inner_mut().retired = true;
+        self.inner_mut().writer.retire();
         if let Some(output) = self.replacement_output() {
             Box::pin(output.retire()).await;
         }
-        self.wait_for_bypass_writes().await;
+        self.bypass().wait_for_bypass_writes().await;
         self.spec.open_files.forget_owner(self.owner);
     }
 
+    pub(super) fn may_write(&self) -> bool {
+        let inner = self.inner();
+        !inner.writer.is_retired() && self.check_failed().is_ok()
+    }
+
     pub(super) fn check_failed(&self) -> Result<()> {
-        match self.inner().failed || self.spec.open_files.dir_sync_failed.get() {
+        match self.inner().writer.has_failed() || self.spec.open_files.dir_sync_failed.get() {
             false => Ok(()),
             true => Err(Error::new(
                 Code::LogFailed,

@@ -146,7 +146,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Runs [`Segments::trim`](crate::segment::Segments::trim) once the commit of that log start offset is
+    /// Runs [`Retention::trim`](crate::segment::Retention::trim) once the commit of that log start offset is
     /// durable. After a crash the replica would otherwise miss files that it believes to need, and report
     /// them as corrupt.
     ///
@@ -162,7 +162,7 @@ impl<B: IoBackend> ShardLog<B> {
                 return Ok(());
             }
         }
-        segments.trim(&self.backend, to).await
+        segments.retention().trim(&self.backend, to).await
     }
 
     /// Runs the journal writer until [`ShardLog::close`]. An error means that a write failed: the log is

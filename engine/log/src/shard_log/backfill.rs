@@ -30,7 +30,7 @@ impl<B: IoBackend> Backfill<B> {
 
 impl<B: IoBackend> Drop for Backfill<B> {
     fn drop(&mut self) {
-        self.log.segments().iter().for_each(|segments| segments.end_staging());
+        self.log.segments().iter().for_each(|segments| segments.writer().end_staging());
     }
 }
 
@@ -40,7 +40,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// # Panics
     /// For a Raft group that is not a partition.
     pub async fn begin_backfill(&self, log: &Rc<RaftGroupLog<B>>) -> Backfill<B> {
-        let staged = log.segments().expect("only partitions are backfilled").begin_staging().await;
+        let staged = log.segments().expect("only partitions are backfilled").writer().begin_staging().await;
         Backfill { log: log.clone(), staged, next: Offset(0) }
     }
 
@@ -64,7 +64,7 @@ impl<B: IoBackend> ShardLog<B> {
         let log = &backfill.log;
         let staged = &backfill.staged;
         let roll = RollLimits { segment_bytes: u64::MAX, ..events.roll_limits(log.raft_group()) };
-        staged.flush(&self.backend, true, roll).await?;
+        staged.writer().flush(&self.backend, true, roll).await?;
         staged.evict(usize::MAX);
         let segment_bytes = events.roll_limits(log.raft_group()).segment_bytes.min(BACKFILL_SEGMENT_BYTES);
         match backfill.next_range().is_none() || staged.stored_bytes() >= segment_bytes {
@@ -83,10 +83,10 @@ impl<B: IoBackend> ShardLog<B> {
         if is_known && staged.stored_bytes() == 0 {
             return Ok(());
         }
-        staged.finish(&self.backend).await?;
+        staged.writer().finish(&self.backend).await?;
         self.flush_to_segments(log, events, true).await?;
         let segments = log.segments().expect("only partitions are backfilled");
-        if !segments.merge_staged(&self.backend, staged).await? {
+        if !segments.writer().merge_staged(&self.backend, staged).await? {
             return Err(Error::new(
                 Code::DiskFull,
                 "failed to flush older records to a segment: the disk is full",
@@ -101,13 +101,16 @@ impl<B: IoBackend> ShardLog<B> {
 }
 
 impl<B: IoBackend> ShardLog<B> {
-    /// The next range of corrupt records to fetch from another replica; see [`Segments::next_rewrite_range`].
+    /// The next range of corrupt records to fetch from another replica; see
+    /// [`Repairer::next_rewrite_range`](crate::segment::Repairer::next_rewrite_range).
     ///
     /// # Errors
     /// An I/O error.
     pub async fn next_rewrite_range(&self, log: &RaftGroupLog<B>) -> Result<Option<(Offset, Offset)>> {
         match log.segments() {
-            Some(segments) => segments.next_rewrite_range(&self.backend, &self.budget, log.log_start()).await,
+            Some(segments) => {
+                segments.repairer().next_rewrite_range(&self.backend, &self.budget, log.log_start()).await
+            }
             None => Ok(None),
         }
     }
@@ -124,7 +127,7 @@ impl<B: IoBackend> ShardLog<B> {
     ) -> Result<()> {
         let batches = validate_batches(runs, (from, to.min(end)))?;
         let segments = log.segments().expect("only partitions are rewritten");
-        segments.rewrite(&self.backend, &batches, end.clamp(from, to)).await
+        segments.repairer().rewrite(&self.backend, &batches, end.clamp(from, to)).await
     }
 }
 

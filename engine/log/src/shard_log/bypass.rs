@@ -7,7 +7,7 @@ use super::appends::Append;
 use crate::journal::{FrameKind, frame_bytes};
 use crate::raft_group_log::RaftGroupLog;
 use crate::reference::{BatchLocation, Reference};
-use crate::segment::{BatchRef, BypassWrite, Segments};
+use crate::segment::{BatchRef, BypassWrite};
 use crate::semaphore::Semaphore;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::{BLOCK_BYTES, BYPASS_BYTES_IN_FLIGHT_MAX};
@@ -140,7 +140,7 @@ impl<B: IoBackend> ShardLog<B> {
     pub(super) fn plan_bypass(&self, log: &RaftGroupLog<B>, write: &Write) -> Option<BypassWrite<B>> {
         let segments = log.segments()?;
         let first = write.entries.first()?.index.0;
-        segments.replace_from(first);
+        segments.bypass().replace_from(first);
         let bytes_min = self.spec.limits.journal_bypass_bytes_min;
         let batches = write.entries.iter().filter(|entry| entry.kind == EntryKind::Batch);
         let bytes = batches
@@ -148,8 +148,8 @@ impl<B: IoBackend> ShardLog<B> {
             .map(|entry| entry.data.len())
             .filter(|bytes| *bytes >= bytes_min / BATCH_MIN_DIVISOR);
         let is_large = self.bypass.is_enabled.get() && bytes_min > 0 && bytes.sum::<usize>() >= bytes_min;
-        if is_large || segments.is_tracking_uncommitted() {
-            segments.track_uncommitted(batches.map(BatchRef::of));
+        if is_large || segments.bypass().is_tracking_uncommitted() {
+            segments.bypass().track_uncommitted(batches.map(BatchRef::of));
         }
         if !is_large || self.closing.get() || self.is_full() {
             return None;
@@ -159,7 +159,7 @@ impl<B: IoBackend> ShardLog<B> {
             self.checkpoint_referenced();
             return None;
         }
-        segments.plan_bypass(first, bytes_min / BATCH_MIN_DIVISOR)
+        segments.bypass().plan_bypass(first, bytes_min / BATCH_MIN_DIVISOR)
     }
 
     /// The total size of the referenced batches. It also drops the Raft groups without references from the
@@ -167,8 +167,9 @@ impl<B: IoBackend> ShardLog<B> {
     fn referenced_bytes(&self) -> u64 {
         let mut sum = 0;
         self.bypass.referenced.borrow_mut().retain(|raft_group| {
-            let bytes =
-                self.raft_group(*raft_group).and_then(|log| log.segments().map(Segments::referenced_bytes));
+            let bytes = self
+                .raft_group(*raft_group)
+                .and_then(|log| log.segments().map(|segments| segments.bypass().referenced_bytes()));
             sum += bytes.unwrap_or(0);
             bytes > Some(0)
         });
@@ -210,7 +211,7 @@ impl<B: IoBackend> ShardLog<B> {
         // The copy takes time, so tasks that were just woken to send acks run first.
         self.backend.yield_now().await;
         bypass.writing_since.borrow_mut().insert(number, self.backend.now());
-        let written = segments.write_bypass(&self.backend, run).await;
+        let written = segments.bypass().write_bypass(&self.backend, run).await;
         bypass.writing_since.borrow_mut().remove(&number);
         bypass.sliced.borrow_mut().remove(&number);
         drop(permit);
@@ -269,18 +270,19 @@ impl<B: IoBackend> ShardLog<B> {
         since.map_or(Duration::ZERO, |since| self.backend.now().since(since)).max(self.journal.writing_for())
     }
 
-    /// Deletes a partition's segments below an offset; see [`Segments::trim`]. For files that the journal
-    /// references, it waits until a checkpoint ends the references.
+    /// Deletes a partition's segments below an offset; see
+    /// [`Retention::trim`](crate::segment::Retention::trim). For files that the journal references, it waits
+    /// until a checkpoint ends the references.
     ///
     /// # Errors
     /// An I/O error.
     pub async fn trim(&self, log: &Rc<RaftGroupLog<B>>, to: Offset) -> Result<()> {
         let Some(segments) = log.segments() else { return Ok(()) };
         self.trim_unreferenced(log, to).await?;
-        while let Some(index) = segments.deferred_delete_index()
+        while let Some(index) = segments.retention().deferred_delete_index()
             && self.checkpointed_up_to(log, index).await
         {
-            segments.trim(&self.backend, to).await?;
+            segments.retention().trim(&self.backend, to).await?;
         }
         Ok(())
     }

@@ -179,7 +179,7 @@ impl<B: IoBackend> ShardLog<B> {
         let mut state = log.state().clone();
         if let Some(segments) = log.segments() {
             state.segments = segments.state().encode();
-            segments.sync(&self.backend).await?;
+            segments.writer().sync(&self.backend).await?;
         }
         state.machine = machine;
         if !log.is_removed() && log.incarnation() == incarnation {
@@ -202,7 +202,7 @@ impl<B: IoBackend> ShardLog<B> {
     ) -> Result<bool> {
         // Checkpoints that captured an earlier list are waiting for their fsync, and are queued before this
         // one returns.
-        log.segments().expect("only partitions replace segments").sync(&self.backend).await?;
+        log.segments().expect("only partitions replace segments").writer().sync(&self.backend).await?;
         let mut durable = 0;
         while durable < 2 {
             if self.closing.get() || log.is_removed() {

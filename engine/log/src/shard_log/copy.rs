@@ -51,7 +51,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
         batches.into_iter().for_each(|batch| segments.push(batch));
         self.follow_snapshot(log, snapshot, end);
-        segments.flush(&self.backend, true, events.roll_limits(log.raft_group())).await?;
+        segments.writer().flush(&self.backend, true, events.roll_limits(log.raft_group())).await?;
         segments.evict(usize::MAX);
         Ok(())
     }

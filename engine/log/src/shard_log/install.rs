@@ -60,7 +60,7 @@ impl<B: IoBackend> ShardLog<B> {
             let mut state = log.state().clone();
             if let Some(segments) = log.segments() {
                 state.segments = segments.state().encode();
-                segments.sync(&self.backend).await?;
+                segments.writer().sync(&self.backend).await?;
             }
             // A backfill may have completed during the fsync.
             if state.holes == log.state().holes {

@@ -42,7 +42,7 @@ impl<B: IoBackend> ShardLog<B> {
         state.machine = machine;
         if let Some(segments) = log.segments() {
             state.segments = segments.state().encode();
-            segments.sync(&self.backend).await?;
+            segments.writer().sync(&self.backend).await?;
         }
         let Some(uncommitted) = events.unapplied_entries(log.raft_group()) else { return Ok(()) };
         let applied = log.state().start.index;

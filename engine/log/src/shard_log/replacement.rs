@@ -34,13 +34,13 @@ impl<B: IoBackend> Replacement<B> {
 
     /// Spreads the writes of large batches, with this pause between their chunks. Zero writes them at once.
     pub fn set_chunk_pause(&self, pause: Duration) {
-        self.output.set_chunk_pause(pause);
+        self.output.writer().set_chunk_pause(pause);
     }
 }
 
 impl<B: IoBackend> Drop for Replacement<B> {
     fn drop(&mut self) {
-        segments_of(&self.log).end_replacement();
+        segments_of(&self.log).compaction().end_replacement();
     }
 }
 
@@ -89,7 +89,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
         let seal = || async {
             self.flush_to_segments(log, events, true).await?;
-            segments.seal_below(&self.backend, offset).await
+            segments.compaction().seal_below(&self.backend, offset).await
         };
         let is_sealed = self.with_reserve(&mut None, seal).await?;
         self.bump(|stats| stats.segments_rolled += u64::from(is_sealed));
@@ -104,9 +104,9 @@ impl<B: IoBackend> ShardLog<B> {
     pub async fn raise_tombstone_horizon(&self, log: &Rc<RaftGroupLog<B>>, to: Offset) -> Result<Offset> {
         self.enable_compaction().await?;
         if log.is_complete() {
-            segments_of(log).raise_horizon(to);
+            segments_of(log).compaction().raise_horizon(to);
         }
-        Ok(segments_of(log).tombstone_horizon())
+        Ok(segments_of(log).compaction().tombstone_horizon())
     }
 
     /// Records that a pass found nothing to remove in a segment. Durable with the next checkpoint.
@@ -122,7 +122,7 @@ impl<B: IoBackend> ShardLog<B> {
         self.enable_compaction().await?;
         let log_start =
             check_origin(log, (segment.base_offset, segment.end_offset), Origin::Cleaner(cleaning))?;
-        segments_of(log).mark_cleaned(segment, cleaning, log_start)
+        segments_of(log).compaction().mark_cleaned(segment, cleaning, log_start)
     }
 
     /// Starts to replace the records from `from` on. That offset must not be inside a segment, unless the log
@@ -137,7 +137,7 @@ impl<B: IoBackend> ShardLog<B> {
         roll: RollLimits,
     ) -> Result<Replacement<B>> {
         self.enable_compaction().await?;
-        let output = segments_of(log).begin_replacement(&self.backend).await?;
+        let output = segments_of(log).compaction().begin_replacement(&self.backend).await?;
         Ok(Replacement { log: log.clone(), output, from, roll, loan: None })
     }
 
@@ -148,7 +148,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// other error, drop the replacement.
     pub async fn append_replacement(&self, replacement: &mut Replacement<B>, runs: &[Bytes]) -> Result<()> {
         let Replacement { output, from, roll, loan, .. } = replacement;
-        output.check_writable()?;
+        output.compaction().check_writable()?;
         let batches = validate_batches(runs, (output.end_offset().max(*from), Offset(i64::MAX as u64)))?;
         if batches.first().is_some_and(|first| first.base_offset < output.end_offset().0) {
             return Err(Error::new(
@@ -157,7 +157,7 @@ impl<B: IoBackend> ShardLog<B> {
             ));
         }
         batches.into_iter().for_each(|batch| output.push(batch));
-        self.with_reserve(loan, || output.flush(&self.backend, true, *roll)).await?;
+        self.with_reserve(loan, || output.writer().flush(&self.backend, true, *roll)).await?;
         output.evict(usize::MAX);
         Ok(())
     }
@@ -177,9 +177,12 @@ impl<B: IoBackend> ShardLog<B> {
     ) -> Result<()> {
         let Replacement { log, output, from, loan, .. } = &mut replacement;
         let range = (*from, to);
-        self.with_reserve(loan, || output.finish(&self.backend)).await?;
+        self.with_reserve(loan, || output.writer().finish(&self.backend)).await?;
         self.seal_below(log, to, events).await?;
-        segments_of(log).swap_in(output, range, origin, || check_origin(log, range, origin)).await?;
+        segments_of(log)
+            .compaction()
+            .swap_in(output, range, origin, || check_origin(log, range, origin))
+            .await?;
         log.note_replaced(*from, to);
         Ok(())
     }
@@ -191,12 +194,14 @@ impl<B: IoBackend> ShardLog<B> {
     /// An I/O error. The call can be repeated.
     pub async fn delete_replaced(&self, log: &Rc<RaftGroupLog<B>>, events: &dyn LogEvents) -> Result<()> {
         let segments = segments_of(log);
-        segments.delete_aborted(&self.backend).await?;
-        let Some(deletable) = segments.deletable(log.state().start.index.0) else { return Ok(()) };
+        segments.compaction().delete_aborted(&self.backend).await?;
+        let Some(deletable) = segments.compaction().deletable(log.state().start.index.0) else {
+            return Ok(());
+        };
         if self.checkpoint_twice(log, events).await? {
             // The log start offset may have passed some of the new segments while they were written.
             self.trim_unreferenced(log, log.log_start()).await?;
-            segments.delete_checkpointed(&self.backend, deletable).await?;
+            segments.compaction().delete_checkpointed(&self.backend, deletable).await?;
         }
         Ok(())
     }
@@ -211,9 +216,9 @@ impl<B: IoBackend> ShardLog<B> {
         events: &dyn LogEvents,
     ) -> Result<Option<SegmentInfo>> {
         let segments = segments_of(log);
-        while let Some(base_offset) = segments.first_to_rewrite() {
+        while let Some(base_offset) = segments.repairer().first_to_rewrite() {
             self.seal_below(log, base_offset.plus(1), events).await?;
-            if segments.first_to_rewrite() == Some(base_offset) {
+            if segments.repairer().first_to_rewrite() == Some(base_offset) {
                 return Ok(segments.sealed_at(base_offset));
             }
         }

@@ -101,7 +101,12 @@ impl<B: IoBackend> ShardLog<B> {
             return Ok(());
         }
         let roll = events.roll_limits(log.raft_group());
-        match segments.flush(&self.backend, force, roll).await.map_err(|error| log.label().annotate(error)) {
+        match segments
+            .writer()
+            .flush(&self.backend, force, roll)
+            .await
+            .map_err(|error| log.label().annotate(error))
+        {
             Ok(done) => {
                 self.bump(|stats| {
                     stats.segment_flush_bytes += done.bytes;

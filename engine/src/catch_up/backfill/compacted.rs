@@ -161,14 +161,14 @@ impl<B: IoBackend> CatchUp<B> {
         let Some(chunk) = self.fetch_with_retries(partition, job, from, progress).await? else {
             return Ok(true);
         };
-        let horizon = segments(partition).tombstone_horizon();
+        let horizon = segments(partition).compaction().tombstone_horizon();
         let receiver = Receiver {
             cleaned_min: if job.cause == Cause::Missing {
                 horizon
             } else {
                 horizon.max(progress.cleaned_min)
             },
-            older_cleaned: segments(partition).cleaned_within(partition.log_start(), job.from),
+            older_cleaned: segments(partition).compaction().cleaned_within(partition.log_start(), job.from),
             staged: staging.offsets,
         };
         let admission = receiver.admit(from, &chunk);

@@ -102,8 +102,10 @@ impl<B: IoBackend> Cleaner<B> {
             return;
         }
         // Without a timestamp, the lag counts from when this replica first saw the record.
-        let found =
-            segments.offset_for_time(&self.shard.backend, self.shard.log.budget(), from, UnixMillis(0)).await;
+        let found = segments
+            .reader()
+            .offset_for_time(&self.shard.backend, self.shard.log.budget(), from, UnixMillis(0))
+            .await;
         replica.state.borrow_mut().first_dirty = Some((from, found.ok().flatten().map(|(_, time)| time)));
     }
 
@@ -118,7 +120,7 @@ impl<B: IoBackend> Cleaner<B> {
         let is_pending = replica.is_pending(state, layout);
         self.update_staleness(partition, state, layout, is_pending);
         let is_reclaiming = Reclamation::due(self, replica, state, layout).is_some();
-        if !is_pending && !is_reclaiming && !replica.segments().has_files_to_delete() {
+        if !is_pending && !is_reclaiming && !replica.segments().compaction().has_files_to_delete() {
             state.pending_since = None;
             state.failure = None;
         } else if state.pending_since.is_none() {

@@ -60,7 +60,7 @@ impl<B: IoBackend> BatchReader<B> {
                 if first >= end.min(segments.end_offset()) {
                     return Ok(Vec::new());
                 }
-                match segments.read(&backend, &budget, first, end, PIECE_BYTES).await {
+                match segments.reader().read(&backend, &budget, first, end, PIECE_BYTES).await {
                     Err(error) if error.code == Code::OffsetOutOfRange && partition.log_start() > first => {}
                     read => return read,
                 }

@@ -188,6 +188,7 @@ impl<'a, B: IoBackend> Reclamation<'a, B> {
             let runs = self
                 .replica
                 .segments()
+                .reader()
                 .read(&shard.backend, &budget, range.start, range.end, READ_BYTES)
                 .await?;
             range.start = runs

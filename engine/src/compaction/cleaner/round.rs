@@ -76,7 +76,7 @@ pub(super) async fn run<B: IoBackend>(
         result = shard.check_read(&replica.partition, result).await;
     }
     result?;
-    if !replica.segments().has_files_to_delete() {
+    if !replica.segments().compaction().has_files_to_delete() {
         shard.log.checkpoint(log, &*shard.log_events()).await?;
     }
     Ok(round.done)
@@ -133,8 +133,12 @@ impl<B: IoBackend> Round<'_, B> {
         let last = layout.sealed.iter().rfind(|segment| segment.base_offset < dirty.end && !dirty.is_empty());
         let mut reader = self.reader(dirty.start..last.map_or(dirty.start, |last| last.end_offset));
         'reading: while let Some(runs) = self.read(&mut reader).await? {
-            let aborted =
-                self.replica.segments().aborted_in(&self.shard.backend, &self.reads[0], &runs).await?;
+            let aborted = self
+                .replica
+                .segments()
+                .reader()
+                .aborted_in(&self.shard.backend, &self.reads[0], &runs)
+                .await?;
             let aborted = AbortedSet::new(&aborted);
             for batch in runs.iter().flat_map(|run| Batches::new(run)) {
                 if batch.base_offset() >= dirty.end {

@@ -180,7 +180,8 @@ impl<B: IoBackend> Publication<'_, B> {
         let mut found = Fingerprints::new();
         let bytes_max = if expected == 0 { 1 } else { BACKFILL_CHUNK_BYTES };
         while from < offsets.end.min(end) && found.len() <= expected {
-            let read = segments.read(&shard.backend, &self.context.disk_budget, from, end, bytes_max).await;
+            let read =
+                segments.reader().read(&shard.backend, &self.context.disk_budget, from, end, bytes_max).await;
             let runs = shard.check_read(partition, read).await?;
             found.extend(runs.iter().flat_map(|run| fingerprints(run, offsets.clone())));
             from =

@@ -80,8 +80,10 @@ pub(super) async fn find<B: IoBackend>(
     let mut next = partition.remote().local_start();
     let end = segments.end_offset();
     while segments.after_loss(next) < end {
-        let runs =
-            segments.read(shard.backend(), shard.log().budget(), next, end, BACKFILL_CHUNK_BYTES).await?;
+        let runs = segments
+            .reader()
+            .read(shard.backend(), shard.log().budget(), next, end, BACKFILL_CHUNK_BYTES)
+            .await?;
         next = end;
         for batch in runs.iter().flat_map(|run| Batches::new(run)) {
             while lost.next_if(|(from, _)| *from < batch.base_offset()).is_some() {

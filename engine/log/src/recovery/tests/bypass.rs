@@ -87,7 +87,7 @@ impl Fixture {
             Some(start) => shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start),
             None => raft_groups[0].log.clone(),
         };
-        log.segments().expect("it is a partition").set_recycling(true);
+        log.segments().expect("it is a partition").retention().set_recycling(true);
         let open = raft_groups
             .first()
             .and_then(|raft_group| raft_group.restored.clone())
@@ -140,7 +140,11 @@ impl Fixture {
 
     pub(super) async fn commit(&self, entries: impl IntoIterator<Item = Entry>) {
         entries.into_iter().for_each(|entry| self.shard.apply(&self.log, &entry));
-        self.segments().flush(&self.backend, true, NoopEngine.roll_limits(RAFT_GROUP)).await.expect("space");
+        self.segments()
+            .writer()
+            .flush(&self.backend, true, NoopEngine.roll_limits(RAFT_GROUP))
+            .await
+            .expect("space");
     }
 
     /// Makes each batch durable, commits it and flushes it.
@@ -172,8 +176,11 @@ impl Fixture {
         self.segments().evict(usize::MAX);
         let mut all = Vec::new();
         for offset in offsets.map(Offset) {
-            let read =
-                self.segments().read(&self.backend, self.shard.budget(), offset, offset.plus(1), 1).await;
+            let read = self
+                .segments()
+                .reader()
+                .read(&self.backend, self.shard.budget(), offset, offset.plus(1), 1)
+                .await;
             all.extend(read.expect("it is intact").concat());
         }
         all
@@ -286,7 +293,10 @@ fn the_referenced_bytes_stay_below_the_journal_size() {
         fixture.shard.enable_feature(Feature::JournalBypass).await.expect("space");
         for offset in 0..fixture.shard.journal_bytes() / VALUE_BYTES as u64 {
             fixture.produce(1, offset..offset + 1).await;
-            assert!(fixture.segments().referenced_bytes() < fixture.shard.journal_bytes() / 3, "at {offset}");
+            assert!(
+                fixture.segments().bypass().referenced_bytes() < fixture.shard.journal_bytes() / 3,
+                "at {offset}"
+            );
         }
         assert!(fixture.bypassed() > fixture.shard.journal_bytes() / 2);
     });

@@ -266,7 +266,7 @@ async fn found(
     let mut log = Vec::new();
     while begin.1.0 + (log.len() as u64) < end.0 {
         let next = Offset(begin.1.0 + log.len() as u64);
-        let runs = segments.read(backend, &budget, next, end, 1 << 20).await.expect("intact");
+        let runs = segments.reader().read(backend, &budget, next, end, 1 << 20).await.expect("intact");
         if runs.is_empty() {
             // This is the model of another step, with records that an install has skipped.
             return None;

@@ -94,7 +94,9 @@ fn segment_logs_and_errors_use_the_topic_name_once_it_is_set() {
             let (recovered, _writer) = opened(&backend).await;
             let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PARTITION, REPLICA, initial_point());
             let segments = log.segments().expect("a partition");
-            let read = async |from| segments.read(&backend, recovered.log.budget(), from, Offset(2), 1).await;
+            let read = async |from| {
+                segments.reader().read(&backend, recovered.log.budget(), from, Offset(2), 1).await
+            };
 
             let error = read(Offset(9)).await.expect_err("the log is empty");
             let unnamed = format!("Raft group 16 (partition 3 of topic id {TOPIC}): offset 9 ");
@@ -104,7 +106,7 @@ fn segment_logs_and_errors_use_the_topic_name_once_it_is_set() {
             // Each batch gets its own segment, so the first one is sealed and has an index file.
             (0..2).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
             let roll = RollLimits { segment_bytes: 1, segment_ms: u64::MAX };
-            segments.flush(&backend, true, roll).await.expect("space");
+            segments.writer().flush(&backend, true, roll).await.expect("space");
             segments.evict(usize::MAX);
             let file =
                 |extension| spec().partition_dir(TOPIC, PARTITION).join(format!("{:020}.{extension}", 0));

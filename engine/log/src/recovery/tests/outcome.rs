@@ -83,7 +83,8 @@ fn a_checkpoint_and_later_entries_recover_as_one_log() {
         assert_eq!((raft_group.log.log_start(), raft_group.log.high_watermark()), (Offset(3), Offset(7)));
         let segments = raft_group.log.segments().expect("a partition");
         let budget = ReadBudget::new(1 << 20, 1 << 17);
-        let read = segments.read(&backend, &budget, Offset(3), Offset(7), 1 << 20).await.expect("intact");
+        let read =
+            segments.reader().read(&backend, &budget, Offset(3), Offset(7), 1 << 20).await.expect("intact");
         let expected: Vec<u8> = (3..7).flat_map(|offset| entry(offset).data.to_vec()).collect();
         assert!(read.concat() == expected, "each once, in order");
         recovered.log.close();
@@ -248,8 +249,11 @@ fn recovery_stays_within_the_cache_size_and_recovers_every_record_once() {
             let mut read: Vec<u8> = Vec::new();
             while read.len() < expected.len() {
                 let next = Offset((read.len() / large(0).data.len()) as u64);
-                let more =
-                    segments.read(&backend, &budget, next, Offset(RECORDS), 1 << 20).await.expect("intact");
+                let more = segments
+                    .reader()
+                    .read(&backend, &budget, next, Offset(RECORDS), 1 << 20)
+                    .await
+                    .expect("intact");
                 read.extend(more.concat());
             }
             assert!(read == expected);
@@ -322,7 +326,8 @@ fn only_the_gap_of_a_log_with_missing_entries_is_lost() {
         assert_eq!(raft_group.log.high_watermark(), Offset(7));
         let segments = raft_group.log.segments().expect("a partition");
         let budget = ReadBudget::new(1 << 20, 1 << 17);
-        let read = segments.read(&backend, &budget, Offset(0), Offset(7), 1 << 20).await.expect("intact");
+        let read =
+            segments.reader().read(&backend, &budget, Offset(0), Offset(7), 1 << 20).await.expect("intact");
         let expected: Vec<u8> = (0..3).chain(5..7).flat_map(|offset| entry(offset).data.to_vec()).collect();
         assert!(read.concat() == expected);
         recovered.log.close();

@@ -115,8 +115,8 @@ impl Fixture {
 
     /// What the engine does at startup.
     async fn clean_up(&self) {
-        self.segments().trim(&self.backend, self.log.log_start()).await.expect("deletes");
-        self.segments().remove_orphans(&self.backend).await.expect("deletes");
+        self.segments().retention().trim(&self.backend, self.log.log_start()).await.expect("deletes");
+        self.segments().retention().remove_orphans(&self.backend).await.expect("deletes");
         self.delete_replaced().await;
     }
 
@@ -124,7 +124,8 @@ impl Fixture {
     async fn read_once(&self, from: u64) -> Result<Vec<u64>> {
         let budget = self.shard.budget();
         let end = self.log.high_watermark();
-        let bytes = self.segments().read(&self.backend, budget, Offset(from), end, 1 << 20).await?.concat();
+        let bytes =
+            self.segments().reader().read(&self.backend, budget, Offset(from), end, 1 << 20).await?.concat();
         let offsets: Vec<u64> = Batches::new(&bytes).map(|batch| batch.base_offset().0).collect();
         assert!(bytes == offsets.iter().map(|offset| large(1, *offset).data).collect::<Vec<_>>().concat());
         Ok(offsets)
@@ -142,7 +143,7 @@ impl Fixture {
     }
 
     async fn verify(&self) {
-        self.segments().verify(&self.backend, self.shard.budget(), &mut Intact).await;
+        self.segments().repairer().verify(&self.backend, self.shard.budget(), &mut Intact).await;
     }
 
     fn files(&self) -> Vec<String> {
@@ -158,8 +159,11 @@ fn a_read_from_any_offset_returns_the_next_batch_that_is_left() {
             assert_eq!(fixture.read_once(from).await.expect("intact").first(), next, "from {from}");
             let backend = &fixture.backend;
             let budget = fixture.shard.budget();
-            let found =
-                fixture.segments().offset_for_time(backend, budget, Offset(from), UnixMillis(1)).await;
+            let found = fixture
+                .segments()
+                .reader()
+                .offset_for_time(backend, budget, Offset(from), UnixMillis(1))
+                .await;
             assert_eq!(found.expect("intact").map(|(offset, _)| offset.0), next.copied());
         }
         fixture.verify().await;
@@ -227,7 +231,7 @@ fn readers_continue_when_their_segment_is_replaced_and_deleted() {
                 match kind {
                     0 => assert_eq!(fixture.read_once(2).await, Ok(vec![6, 7, 11])),
                     1 => {
-                        let found = segments.offset_for_time(
+                        let found = segments.reader().offset_for_time(
                             backend,
                             fixture.shard.budget(),
                             Offset(2),
@@ -321,7 +325,7 @@ fn an_aborted_or_invalid_replacement_changes_nothing() {
         assert_eq!(fixture.files(), ["0.idx", "0.log", "4.idx", "4.log", "8.idx", "8.log"]);
         assert_eq!(fixture.offsets().await, ALL);
         assert_eq!(fixture.segments().state().encode()[0], 1, "the format is unchanged");
-        assert!(!fixture.segments().has_files_to_delete());
+        assert!(!fixture.segments().compaction().has_files_to_delete());
     });
 }
 

@@ -1,5 +1,6 @@
 //! Queries about the segments and their cleaned offsets. None does I/O.
 
+use crate::segment::compaction::Compaction;
 use crate::segment::format::sealed::SealedSegment;
 use crate::segment::segments::Segments;
 use flumen_io::IoBackend;
@@ -79,35 +80,37 @@ impl<B: IoBackend> Segments<B> {
             ),
         })
     }
+}
 
+impl<B: IoBackend> Compaction<'_, B> {
     /// The offset below which this replica may lack tombstones.
-    pub fn tombstone_horizon(&self) -> Offset {
-        Offset(self.inner().horizon().unwrap_or(0))
+    pub fn tombstone_horizon(self) -> Offset {
+        Offset(self.segments.inner().horizon().unwrap_or(0))
     }
 
     /// The lowest cleaned offset of all stored batches, and at most the end offset.
-    pub fn lowest_cleaned(&self) -> Offset {
-        let inner = self.inner();
+    pub fn lowest_cleaned(self) -> Offset {
+        let inner = self.segments.inner();
         let unsealed = inner.unsealed_from().unwrap_or(inner.end_offset);
         Offset(inner.sealed.iter().map(|segment| segment.cleaned).fold(unsealed, u64::min))
     }
 
     /// The lowest cleaned offset of the segments that overlap a half-open range; `None` if none does.
-    pub fn cleaned_within(&self, from: Offset, to: Offset) -> Option<Offset> {
-        let inner = self.inner();
+    pub fn cleaned_within(self, from: Offset, to: Offset) -> Option<Offset> {
+        let inner = self.segments.inner();
         let sealed = inner.sealed[inner.overlapping(from.0, to.0)].iter().map(|segment| segment.cleaned);
         let unsealed = inner.unsealed_from().filter(|base| *base < to.0 && from.0 < inner.end_offset);
         sealed.chain(unsealed).min().map(Offset)
     }
 
     /// The number of swaps since startup. Batches that were read before it changed may no longer be stored.
-    pub fn replacements(&self) -> u64 {
-        self.inner().compaction.as_ref().map_or(0, |state| state.replacements)
+    pub fn replacements(self) -> u64 {
+        self.segments.inner().compaction.as_ref().map_or(0, |state| state.replacements)
     }
 
     /// Whether [`ShardLog::delete_replaced`](crate::ShardLog::delete_replaced) has files to delete.
-    pub fn has_files_to_delete(&self) -> bool {
-        let inner = self.inner();
+    pub fn has_files_to_delete(self) -> bool {
+        let inner = self.segments.inner();
         inner
             .compaction
             .as_ref()

@@ -5,10 +5,11 @@
 //! cleaned offset of any segment.** A tombstone below the horizon may be gone, but then so are all older
 //! records of its key.
 
+use crate::segment::compaction::Compaction;
 use crate::segment::compaction::info::SegmentInfo;
 use crate::segment::files::SegmentId;
 use crate::segment::format::sealed::SealedSegment;
-use crate::segment::segments::{Inner, Segments};
+use crate::segment::segments::Inner;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use std::ops::Range;
@@ -62,26 +63,29 @@ impl Marks {
     }
 }
 
-impl<B: IoBackend> Segments<B> {
+impl<B: IoBackend> Compaction<'_, B> {
     /// Raises the horizon toward an offset, as far as the rule allows.
-    pub(crate) fn raise_horizon(&self, to: Offset) {
+    pub(crate) fn raise_horizon(self, to: Offset) {
         let to = to.min(self.lowest_cleaned());
         if to > self.tombstone_horizon() {
-            self.inner_mut().compaction_mut().horizon = Some(to.0);
+            self.segments.inner_mut().compaction_mut().horizon = Some(to.0);
         }
     }
 
     /// Records that a pass found nothing to remove in a segment.
     pub(crate) fn mark_cleaned(
-        &self,
+        self,
         segment: &SegmentInfo,
         cleaning: Cleaning,
         log_start: Offset,
     ) -> Result<()> {
-        if !self.is_listed(SegmentId { base_offset: segment.base_offset.0, generation: segment.generation }) {
+        if !self
+            .segments
+            .is_listed(SegmentId { base_offset: segment.base_offset.0, generation: segment.generation })
+        {
             return Err(refused(format_args!("segment {} was deleted or replaced", segment.base_offset)));
         }
-        let inner = &mut *self.inner_mut();
+        let inner = &mut *self.segments.inner_mut();
         let at = inner.overlapping(segment.base_offset.0, segment.end_offset.0);
         let marks = inner.cleaned_marks(at.clone(), cleaning, log_start.0)?;
         inner.check_rule(&marks, at.clone(), &inner.sealed[at.clone()], log_start.0)?;
@@ -135,8 +139,7 @@ impl Inner {
         self.end_offset = self.end_offset.max(to);
         self.cache.note_backfilled(to);
         self.lost.remove(from, to);
-        self.suspects.retain(|base_offset| !(from..to).contains(base_offset));
-        self.rewrites.retain(|base_offset, _| !(from..to).contains(base_offset));
+        self.repair.forget_replaced(from..to);
         let state = self.compaction_mut();
         state.horizon = Some(marks.horizon);
         state.replacements += 1;

@@ -2,9 +2,9 @@
 //! chunks to read. A partition without aborts needs no I/O.
 
 use crate::segment::files::Checked;
+use crate::segment::read::Reader;
 use crate::segment::read::budget::ReadBudget;
 use crate::segment::read::view::SegmentView;
-use crate::segment::segments::Segments;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::Batches;
@@ -13,15 +13,15 @@ use flumen_model::node::transactions::AbortedTransaction;
 use flumen_model::{Offset, Result};
 use std::ops::Range;
 
-impl<B: IoBackend> Segments<B> {
+impl<B: IoBackend> Reader<'_, B> {
     /// The aborted transactions that overlap the result of a read, ordered by first offset. The batches must
     /// be below the last stable offset. The list may be incomplete if a marker was trimmed or compacted away
     /// since they were read; the caller must check that.
     ///
     /// # Errors
-    /// As [`Segments::read`].
+    /// As [`Reader::read`].
     pub async fn aborted_in(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         runs: &[Bytes],
@@ -42,7 +42,7 @@ impl<B: IoBackend> Segments<B> {
                 next = batch.next_offset();
             }
         }
-        aborted.extend(self.inner().cache.aborted(next, end));
+        aborted.extend(self.segments.inner().cache.aborted(next, end));
         aborted.sort_unstable_by_key(|one| one.first_offset);
         Ok(aborted)
     }
@@ -50,7 +50,7 @@ impl<B: IoBackend> Segments<B> {
     /// The next offsets from `from` on that may have the abort marker of a transaction that begins below
     /// `end`. `None` if only the cache can have one.
     async fn next_chunk_with_aborts(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         mut from: Offset,
@@ -64,21 +64,23 @@ impl<B: IoBackend> Segments<B> {
                     continue;
                 }
                 Ok(found) => return Ok(found),
-                Err(_) if !self.is_listed(view.id()) => continue,
+                Err(_) if !self.segments.is_listed(view.id()) => continue,
                 Err(fault) if rebuilt.replace(view.id()) == Some(view.id()) => Err(fault),
-                Err(fault) => self.rebuild_index_after_fault(backend, budget, &view, fault).await,
+                Err(fault) => {
+                    self.segments.repairer().rebuild_index_after_fault(backend, budget, &view, fault).await
+                }
             };
             if let Err(fault) = fault
-                && self.is_listed(view.id())
+                && self.segments.is_listed(view.id())
             {
-                return Err(self.suspect(&view, fault));
+                return Err(self.segments.repairer().suspect(&view, fault));
             }
         }
         Ok(None)
     }
 
-    fn view_with_aborts(&self, from: Offset, end: Offset) -> Option<SegmentView> {
-        let inner = self.inner();
+    fn view_with_aborts(self, from: Offset, end: Offset) -> Option<SegmentView> {
+        let inner = self.segments.inner();
         let first = inner.sealed.partition_point(|segment| segment.end_offset <= from.0);
         let sealed = inner.sealed[first..].iter().copied().map(SegmentView::Sealed);
         let views = sealed.chain(inner.active.iter().cloned().map(SegmentView::Active));
@@ -89,7 +91,7 @@ impl<B: IoBackend> Segments<B> {
     }
 
     async fn chunk_with_aborts(
-        &self,
+        self,
         backend: &B,
         view: &SegmentView,
         from: Offset,

@@ -114,7 +114,7 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
     async fn plan_end(&self) -> Checked<u64> {
         let mut end = self.expected_end.min(self.position + READ_BUFFER_BYTES as u64 + CHUNK);
         if (self.buffer.end() + CHUNK..self.view.disk_bytes()).contains(&end) {
-            let entry = self.segments.entry(self.backend, self.view, (end / CHUNK) as u32).await?;
+            let entry = self.segments.reader().entry(self.backend, self.view, (end / CHUNK) as u32).await?;
             if entry.batches() == 0 {
                 end = end.min(entry.position());
             }
@@ -126,7 +126,7 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
     /// Replaces the buffer with its incomplete batch and the chunks that follow, up to the first fault.
     async fn refill(&mut self) -> Checked<()> {
         let (start, end) = (self.buffer.end(), self.plan_end().await?);
-        let file = self.segments.log_file(self.backend, self.view).await?;
+        let file = self.segments.reader().log_file(self.backend, self.view).await?;
         let kept = self.buffer.from(self.position).len();
         let first = kept.next_multiple_of(BLOCK_BYTES);
         let len = first + (end - start) as usize;
@@ -184,7 +184,7 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
         let mut intact = 0;
         for (number, chunk) in ((position / CHUNK) as u32..).zip(chunks.chunks(CHUNK_BYTES)) {
             let fault = |at: usize, what| Some(ReadFault::new(&self.path(), position + at as u64, what));
-            self.failed = match self.segments.entry(self.backend, self.view, number).await {
+            self.failed = match self.segments.reader().entry(self.backend, self.view, number).await {
                 Ok(_) if read < intact + chunk.len() => fault(read, "the file is truncated"),
                 Ok(entry) if crc32c_append(seed.chunk(number), chunk) != entry.chunk_crc() => {
                     fault(intact, "the chunk does not match its checksum")

@@ -1,14 +1,14 @@
 //! Offset lookup by timestamp, at batch granularity. The index selects the chunk, and the batch headers
 //! select the batch. Finding the exact record within it is left to the caller.
 
-use crate::segment::files::{Checked, FileKind, ReadFault};
+use crate::segment::files::Checked;
 use crate::segment::format::index_entry::IndexEntry;
+use crate::segment::read::Reader;
 use crate::segment::read::budget::ReadBudget;
 use crate::segment::read::reader::SegmentReader;
 use crate::segment::read::splitter::{BatchSplitter, Malformed, Verdict};
 use crate::segment::read::view::SegmentView;
 use crate::segment::repair::missing_timestamps::UNKNOWN_TIMESTAMP;
-use crate::segment::segments::Segments;
 use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;
 use flumen_model::node::limits::CHUNK_BYTES;
@@ -24,14 +24,14 @@ fn may_match(max_timestamp: i64, matches: Matches<'_>) -> bool {
     matches(max_timestamp) || max_timestamp == UNKNOWN_TIMESTAMP
 }
 
-impl<B: IoBackend> Segments<B> {
+impl<B: IoBackend> Reader<'_, B> {
     /// Finds the first batch that has records at or after `from` and a max timestamp of at least `timestamp`.
     /// Returns its first offset (or `from`, if that is higher) and its max timestamp.
     ///
     /// # Errors
     /// `Corrupt` if data that the lookup needs is corrupt.
     pub async fn offset_for_time(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         from: Offset,
@@ -40,13 +40,13 @@ impl<B: IoBackend> Segments<B> {
         self.find_batch(backend, budget, from, &|max_timestamp| max_timestamp >= timestamp.0).await
     }
 
-    /// As [`Segments::offset_for_time`], but a batch without a timestamp is a match too, since it never
+    /// As [`Reader::offset_for_time`], but a batch without a timestamp is a match too, since it never
     /// expires.
     ///
     /// # Errors
     /// `Corrupt` when the index or a batch header is corrupt.
     pub async fn first_unexpired(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         from: Offset,
@@ -56,7 +56,7 @@ impl<B: IoBackend> Segments<B> {
     }
 
     async fn find_batch(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         from: Offset,
@@ -68,15 +68,20 @@ impl<B: IoBackend> Segments<B> {
             let found = match self.time_in_view(backend, budget, &view, from, matches).await {
                 Ok(found) => found,
                 // The segment was trimmed or replaced during the lookup.
-                Err(_) if !self.is_listed(view.id()) => continue,
-                Err(fault) if index_rebuilt => return Err(self.suspect(&view, fault)),
-                Err(fault) => match self.rebuild_index_after_fault(backend, budget, &view, fault).await {
+                Err(_) if !self.segments.is_listed(view.id()) => continue,
+                Err(fault) if index_rebuilt => return Err(self.segments.repairer().suspect(&view, fault)),
+                Err(fault) => match self
+                    .segments
+                    .repairer()
+                    .rebuild_index_after_fault(backend, budget, &view, fault)
+                    .await
+                {
                     Ok(()) => {
                         index_rebuilt = true;
                         continue;
                     }
-                    Err(_) if !self.is_listed(view.id()) => continue,
-                    Err(fault) => return Err(self.suspect(&view, fault)),
+                    Err(_) if !self.segments.is_listed(view.id()) => continue,
+                    Err(fault) => return Err(self.segments.repairer().suspect(&view, fault)),
                 },
             };
             index_rebuilt = false;
@@ -85,15 +90,15 @@ impl<B: IoBackend> Segments<B> {
             }
             next = Offset(view.end_offset());
         }
-        let inner = self.inner();
+        let inner = self.segments.inner();
         let mut pending = inner.cache.pending();
         let found = pending.find(|batch| batch.last_offset >= from.0 && matches(batch.max_timestamp));
         Ok(found.map(|batch| (Offset(batch.base_offset).max(from), UnixMillis(batch.max_timestamp))))
     }
 
     /// The first segment that has records at or after `from` and may have a matching timestamp.
-    fn view_for_time(&self, from: Offset, matches: Matches<'_>) -> Option<SegmentView> {
-        let inner = self.inner();
+    fn view_for_time(self, from: Offset, matches: Matches<'_>) -> Option<SegmentView> {
+        let inner = self.segments.inner();
         let first = inner.sealed.partition_point(|segment| segment.end_offset <= from.0);
         let sealed = inner.sealed[first..].iter().copied().map(SegmentView::Sealed);
         let active = inner.active.iter().cloned().map(SegmentView::Active);
@@ -103,7 +108,7 @@ impl<B: IoBackend> Segments<B> {
     }
 
     async fn time_in_view(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         view: &SegmentView,
@@ -125,7 +130,7 @@ impl<B: IoBackend> Segments<B> {
 
     #[allow(clippy::too_many_arguments)]
     async fn time_in_chunk(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         view: &SegmentView,
@@ -136,12 +141,12 @@ impl<B: IoBackend> Segments<B> {
     ) -> Checked<TimeMatch> {
         let first = view.base_offset() + u64::from(entry.first_offset());
         // No batch starts after a lost range in the same chunk.
-        let is_lost = |offset: u64| self.inner().lost.skip(offset) > offset;
+        let is_lost = |offset: u64| self.segments.inner().lost.skip(offset) > offset;
         if is_lost(first) {
             return Ok(None);
         }
         let chunk_end = (u64::from(chunk) + 1) * CHUNK_BYTES as u64;
-        let mut reader = SegmentReader::new(self, backend, budget, view, entry.position(), 0);
+        let mut reader = SegmentReader::new(self.segments, backend, budget, view, entry.position(), 0);
         let mut splitter = BatchSplitter::new(entry.position());
         let mut found = None;
         let next = Cell::new(first);
@@ -158,11 +163,9 @@ impl<B: IoBackend> Segments<B> {
         };
         while !splitter.stopped() && splitter.position() < chunk_end {
             let fed = match reader.next().await {
-                Ok(Some(piece)) => {
-                    splitter.feed(piece, &mut classify).map_err(|Malformed { position, what }| {
-                        ReadFault::new(&self.path_of(view.id(), FileKind::Log), position, what)
-                    })
-                }
+                Ok(Some(piece)) => splitter
+                    .feed(piece, &mut classify)
+                    .map_err(|Malformed { position, what }| self.data_fault(view, position, &what)),
                 Ok(None) => break,
                 Err(fault) => Err(fault),
             };

@@ -10,8 +10,8 @@ use crate::segment::format::index_entry::{BatchPosition, ChunkMeta, IndexEntry};
 use crate::segment::format::index_file::{self, Footer};
 use crate::segment::format::sealed::SealedSegment;
 use crate::segment::format::seed::SegmentSeed;
+use crate::segment::repair::Repairer;
 use crate::segment::repair::scan::position_of;
-use crate::segment::segments::Segments;
 use crc32c::crc32c_append;
 use flumen_io::{Access, Buf, Durability, File, IoBackend};
 use flumen_model::batch::BatchView;
@@ -138,21 +138,21 @@ impl Footer {
     }
 }
 
-impl<B: IoBackend> Segments<B> {
+impl<B: IoBackend> Repairer<'_, B> {
     /// Writes the rebuilt index of a sealed segment under a temporary name, and renames it. The caller holds
     /// the write lock.
     pub(in crate::segment) async fn write_rebuilt_index(
-        &self,
+        self,
         backend: &B,
         segment: &SealedSegment,
         rebuild: &IndexRebuild,
     ) -> Checked<()> {
         let id = segment.id();
-        let index = rebuild.index(self.spec.seed, segment);
-        let new = rebuilt_index_path(&self.spec.dir, id);
+        let index = rebuild.index(self.segments.spec.seed, segment);
+        let new = rebuilt_index_path(&self.segments.spec.dir, id);
         let failed =
             |error: io::Error| ReadFault::new(&new, 0, format_args!("failed to write the index: {error}"));
-        let files = &self.spec.open_files;
+        let files = &self.segments.spec.open_files;
         let file =
             files.with_descriptor(backend, || backend.open(&new, Access::WRITE)).await.map_err(failed)?;
         let mut buf = backend.buf_unzeroed(index.len());
@@ -160,10 +160,11 @@ impl<B: IoBackend> Segments<B> {
         file.write_at(buf, 0, Durability::Volatile).await.0.map_err(failed)?;
         files.with_descriptor(backend, || file.truncate(index.len() as u64)).await.map_err(failed)?;
         file.sync_data().await.map_err(failed)?;
-        let path = self.path_of(id, FileKind::Index);
+        let path = self.segments.path_of(id, FileKind::Index);
         files.with_descriptor(backend, || backend.rename(&new, &path)).await.map_err(failed)?;
-        files.forget(self.owner, id);
-        self.inner_mut().dirty.retain(|dirty| (self.id(dirty.0), dirty.1) != (id, FileKind::Index));
-        files.sync_dir(backend, &self.spec.dir).await.map_err(failed)
+        files.forget(self.segments.owner, id);
+        let is_replaced = |base_offset, kind| self.segments.id(base_offset) == id && kind == FileKind::Index;
+        self.segments.inner_mut().writer.forget_dirty(is_replaced);
+        files.sync_dir(backend, &self.segments.spec.dir).await.map_err(failed)
     }
 }

@@ -5,8 +5,8 @@
 use crate::read_retry;
 use crate::segment::files::{FileKind, write_failed};
 use crate::segment::read::view::SegmentView;
+use crate::segment::repair::Repairer;
 use crate::segment::repair::verify::CorruptSegment;
-use crate::segment::segments::Segments;
 use crate::segment::{BatchRef, ReadBudget};
 use flumen_io::{Access, Buf, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -23,44 +23,49 @@ pub(in crate::segment) struct RewriteRange {
     end: u64,
 }
 
-impl<B: IoBackend> Segments<B> {
+impl<B: IoBackend> Repairer<'_, B> {
     /// Marks a corrupt segment for a rewrite.
-    pub fn mark_for_rewrite(&self, corrupt_segment: &CorruptSegment) {
-        self.inner_mut().rewrites.entry(corrupt_segment.segment.0).or_insert(None);
+    pub fn mark_for_rewrite(self, corrupt_segment: &CorruptSegment) {
+        self.segments.inner_mut().repair.rewrites.entry(corrupt_segment.segment.0).or_insert(None);
     }
 
     /// Whether any segment is waiting for a rewrite.
-    pub fn needs_rewrite(&self) -> bool {
-        !self.inner().rewrites.is_empty()
+    pub fn needs_rewrite(self) -> bool {
+        !self.segments.inner().repair.rewrites.is_empty()
     }
 
     /// The base offset of the first segment that is waiting for a rewrite.
-    pub(crate) fn first_to_rewrite(&self) -> Option<Offset> {
-        self.inner().rewrites.keys().next().copied().map(Offset)
+    pub(crate) fn first_to_rewrite(self) -> Option<Offset> {
+        self.segments.inner().repair.rewrites.keys().next().copied().map(Offset)
     }
 
-    /// The next half-open offset range to pass to [`Segments::rewrite`]; `None` if everything from
+    /// The next half-open offset range to pass to [`Repairer::rewrite`]; `None` if everything from
     /// `log_start` on is intact.
     ///
     /// # Errors
     /// An I/O error.
     pub async fn next_rewrite_range(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         log_start: Offset,
     ) -> Result<Option<(Offset, Offset)>> {
         loop {
-            let _write_lock = self.write_lock.acquire(1).await;
-            self.check_failed()?;
-            let first =
-                self.inner().rewrites.first_key_value().map(|(base_offset, known)| (*base_offset, *known));
+            let _write_lock = self.segments.write_lock.acquire(1).await;
+            self.segments.check_failed()?;
+            let first = self
+                .segments
+                .inner()
+                .repair
+                .rewrites
+                .first_key_value()
+                .map(|(base_offset, known)| (*base_offset, *known));
             let Some((base_offset, known)) = first else { return Ok(None) };
             let found = match known {
                 None => self.first_corrupt_range(backend, budget, base_offset, log_start).await?,
                 known => known,
             };
-            let rewrites = &mut self.inner_mut().rewrites;
+            let rewrites = &mut self.segments.inner_mut().repair.rewrites;
             if let Some(RewriteRange { next_offset, end_offset, .. }) = found {
                 rewrites.insert(base_offset, found);
                 return Ok(Some((Offset(next_offset), Offset(end_offset))));
@@ -72,17 +77,18 @@ impl<B: IoBackend> Segments<B> {
     /// The first corrupt range of a segment, widened to positions that its index knows. The caller holds the
     /// write lock.
     async fn first_corrupt_range(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         base_offset: u64,
         log_start: Offset,
     ) -> Result<Option<RewriteRange>> {
-        let view = self.view_of(base_offset).filter(|_| self.may_write());
+        let view = self.segments.view_of(base_offset).filter(|_| self.segments.may_write());
         if view.is_some_and(|view| !view.is_sealed()) {
-            self.seal_active(backend).await?;
+            self.segments.writer().seal_active(backend).await?;
         }
-        let Some(SegmentView::Sealed(segment)) = self.view_of(base_offset).filter(|_| self.may_write())
+        let Some(SegmentView::Sealed(segment)) =
+            self.segments.view_of(base_offset).filter(|_| self.segments.may_write())
         else {
             return Ok(None);
         };
@@ -102,19 +108,25 @@ impl<B: IoBackend> Segments<B> {
         Ok(Some(RewriteRange { next_offset, end_offset, position, end }))
     }
 
-    /// Writes the next batches of the range from [`Segments::next_rewrite_range`]. They cover the offsets up
+    /// Writes the next batches of the range from [`Repairer::next_rewrite_range`]. They cover the offsets up
     /// to `end`, including any gap after the last batch.
     ///
     /// # Errors
     /// [`Code::Corrupt`] if the batches do not fit the range, in which case nothing is written; otherwise an
     /// I/O error.
-    pub async fn rewrite(&self, backend: &B, batches: &[BatchRef], end: Offset) -> Result<()> {
-        let write_lock = self.write_lock.acquire(1).await;
-        self.check_failed()?;
-        let first =
-            self.inner().rewrites.first_key_value().map(|(base_offset, known)| (*base_offset, *known));
+    pub async fn rewrite(self, backend: &B, batches: &[BatchRef], end: Offset) -> Result<()> {
+        let write_lock = self.segments.write_lock.acquire(1).await;
+        self.segments.check_failed()?;
+        let first = self
+            .segments
+            .inner()
+            .repair
+            .rewrites
+            .first_key_value()
+            .map(|(base_offset, known)| (*base_offset, *known));
         let Some((base_offset, Some(range))) = first else { return Ok(()) };
-        let Some(SegmentView::Sealed(segment)) = self.view_of(base_offset).filter(|_| self.may_write())
+        let Some(SegmentView::Sealed(segment)) =
+            self.segments.view_of(base_offset).filter(|_| self.segments.may_write())
         else {
             return Ok(());
         };
@@ -126,7 +138,7 @@ impl<B: IoBackend> Segments<B> {
         let is_last = end.0 >= range.end_offset;
         if position > range.end || (is_last && position < range.end) {
             // Earlier pieces may have been wrong too, so the segment is scanned again.
-            self.inner_mut().rewrites.insert(base_offset, None);
+            self.segments.inner_mut().repair.rewrites.insert(base_offset, None);
             return Err(Error::new(
                 Code::Corrupt,
                 "the records from another replica do not match the size of the corrupt range",
@@ -140,32 +152,32 @@ impl<B: IoBackend> Segments<B> {
             self.write_in_place(backend, base_offset, range.position, batches, last_shared).await?;
         }
         let rest = RewriteRange { next_offset: end.0, position, ..range };
-        self.inner_mut().rewrites.insert(base_offset, Some(rest));
+        self.segments.inner_mut().repair.rewrites.insert(base_offset, Some(rest));
         if is_last {
             drop(write_lock);
-            self.sync(backend).await?;
+            self.segments.writer().sync(backend).await?;
             // The segment may have more corrupt ranges.
-            self.inner_mut().rewrites.insert(base_offset, None);
+            self.segments.inner_mut().repair.rewrites.insert(base_offset, None);
         }
         Ok(())
     }
 
     /// Writes batches at a position, in whole blocks. Other data in the first and last block is preserved.
     async fn write_in_place(
-        &self,
+        self,
         backend: &B,
         base_offset: u64,
         position: u64,
         batches: &[BatchRef],
         last_shared: Option<u64>,
     ) -> Result<()> {
-        let path = self.path(base_offset, FileKind::Log);
-        let files = &self.spec.open_files;
-        files.forget(self.owner, self.id(base_offset));
+        let path = self.segments.path(base_offset, FileKind::Log);
+        let files = &self.segments.spec.open_files;
+        files.forget(self.segments.owner, self.segments.id(base_offset));
         let opened = files.with_descriptor(backend, || backend.open(&path, Access::WRITE)).await;
         let file = opened.map_err(|error| write_failed(&path, "open", &error))?;
         // The file may have been missing, and was then just created.
-        self.note_dirty_dir(&self.spec.dir);
+        self.segments.writer().note_dirty_dir(&self.segments.spec.dir);
         let start = position - position % BLOCK;
         let mut bytes = Vec::new();
         if start < position {
@@ -189,6 +201,6 @@ impl<B: IoBackend> Segments<B> {
         }
         let mut buf = backend.buf_unzeroed(bytes.len());
         buf.bytes_mut().copy_from_slice(&bytes);
-        self.write(&file, buf, start, base_offset, FileKind::Log).await
+        self.segments.writer().write(&file, buf, start, base_offset, FileKind::Log).await
     }
 }

@@ -75,7 +75,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         match segments
             .spec
             .open_files
-            .with_descriptor(backend, || segments.log_file(backend, &self.view))
+            .with_descriptor(backend, || segments.reader().log_file(backend, &self.view))
             .await
         {
             Ok(file) => self.batches(&file).await,
@@ -225,7 +225,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
 
     /// Reads the raw bytes of one block of the index file.
     async fn index_bytes(&self, file: &B::File, position: u64) -> Checked<Bytes> {
-        let read = || self.segments.index_bytes(file, self.view.id(), position);
+        let read = || self.segments.reader().index_bytes(file, self.view.id(), position);
         self.segments.spec.open_files.with_descriptor(self.backend, read).await
     }
 

@@ -5,8 +5,8 @@
 use crate::partition_label::partition_event;
 use crate::segment::read::budget::ReadBudget;
 use crate::segment::read::view::SegmentView;
+use crate::segment::repair::Repairer;
 use crate::segment::repair::scan::SegmentScan;
-use crate::segment::segments::Segments;
 use flumen_io::IoBackend;
 use flumen_model::Offset;
 use std::path::PathBuf;
@@ -81,24 +81,24 @@ impl Findings {
     }
 }
 
-impl<B: IoBackend> Segments<B> {
+impl<B: IoBackend> Repairer<'_, B> {
     /// Verifies all data that is currently stored, except segments that are trimmed or replaced meanwhile.
-    pub async fn verify(&self, backend: &B, budget: &ReadBudget, visitor: &mut impl VerifyVisitor) {
+    pub async fn verify(self, backend: &B, budget: &ReadBudget, visitor: &mut impl VerifyVisitor) {
         self.verify_from(backend, budget, Offset(0), visitor).await;
     }
 
-    /// Like [`Segments::verify`], but skips the segments that are entirely below `log_start`. A crash may
+    /// Like [`Repairer::verify`], but skips the segments that are entirely below `log_start`. A crash may
     /// have come between their deletion and the checkpoint that drops them.
     pub async fn verify_from(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         log_start: Offset,
         visitor: &mut impl VerifyVisitor,
     ) {
         let mut next_offset = None;
-        for view in self.views() {
-            if self.inner().trimmed_below.max(log_start.0) >= view.end_offset() {
+        for view in self.segments.views() {
+            if self.segments.inner().trimmed_below.max(log_start.0) >= view.end_offset() {
                 continue;
             }
             let base_offset = view.base_offset();
@@ -106,7 +106,7 @@ impl<B: IoBackend> Segments<B> {
                 visitor.gap(Offset(expected), Offset(base_offset));
             }
             next_offset = Some(view.end_offset());
-            SegmentScan::new(self, backend, budget, view, visitor).run().await;
+            SegmentScan::new(self.segments, backend, budget, view, visitor).run().await;
         }
     }
 
@@ -114,20 +114,20 @@ impl<B: IoBackend> Segments<B> {
     /// is not mistaken for corruption. Corrupt indexes are rebuilt. Returns `None` if every offset from
     /// `log_start` on can be served.
     pub async fn find_corruption(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         log_start: Offset,
     ) -> Option<CorruptSegment> {
-        let suspects = std::mem::take(&mut self.inner_mut().suspects);
+        let suspects = std::mem::take(&mut self.segments.inner_mut().repair.suspects);
         let views: Vec<SegmentView> =
-            self.views().into_iter().filter(|view| suspects.contains(&view.base_offset())).collect();
+            self.segments.views().into_iter().filter(|view| suspects.contains(&view.base_offset())).collect();
         for view in views {
             let base_offset = view.base_offset();
             let segment = view.id();
             let mut findings = Findings::default();
-            SegmentScan::new(self, backend, budget, view, &mut findings).run().await;
-            if !self.is_listed(segment) {
+            SegmentScan::new(self.segments, backend, budget, view, &mut findings).run().await;
+            if !self.segments.is_listed(segment) {
                 continue;
             }
             let lost = findings.lost.iter().find(|&&(_, to)| to > log_start.0);
@@ -145,21 +145,10 @@ impl<B: IoBackend> Segments<B> {
             if findings.in_index()
                 && let Err(error) = self.repair_below(backend, budget, base_offset, log_start).await
             {
-                partition_event!(warn, self.label(), %error, base_offset, "failed to rebuild a corrupt segment index");
+                partition_event!(warn, self.segments.label(), %error, base_offset,
+                    "failed to rebuild a corrupt segment index");
             }
         }
         None
-    }
-
-    /// Snapshots of all segments, oldest first.
-    pub(in crate::segment) fn views(&self) -> Vec<SegmentView> {
-        let inner = self.inner();
-        let sealed = inner.sealed.iter().copied().map(SegmentView::Sealed);
-        sealed.chain(inner.active.iter().cloned().map(SegmentView::Active)).collect()
-    }
-
-    /// A snapshot of the segment with this base offset.
-    pub(in crate::segment) fn view_of(&self, base_offset: u64) -> Option<SegmentView> {
-        self.views().into_iter().find(|view| view.base_offset() == base_offset)
     }
 }

@@ -4,7 +4,7 @@
 
 use super::pace::{STEP_BYTES_MAX, STEP_BYTES_MIN};
 use crate::segment::files::{FileKind, OpenFiles, SegmentId, write_failed};
-use crate::segment::segments::Segments;
+use crate::segment::retention::Retention;
 use flumen_io::{File, IoBackend, PathKind};
 use flumen_model::Result;
 use std::io;
@@ -18,20 +18,23 @@ pub(super) enum Pace {
     Unlimited,
 }
 
-impl<B: IoBackend> Segments<B> {
+impl<B: IoBackend> Retention<'_, B> {
     /// Deletes the files of a segment that is no longer listed.
-    pub(in crate::segment) async fn delete_files(&self, backend: &B, segment: SegmentId) -> Result<()> {
-        self.spec.open_files.forget(self.owner, segment);
+    pub(in crate::segment) async fn delete_files(self, backend: &B, segment: SegmentId) -> Result<()> {
+        self.segments.spec.open_files.forget(self.segments.owner, segment);
         // A path is used only under the write lock, because it may belong to a new replica once this one is
         // retired.
-        let lock = async || Some(self.write_lock.acquire(1).await).filter(|_| !self.inner().retired);
+        let lock = async || {
+            Some(self.segments.write_lock.acquire(1).await)
+                .filter(|_| !self.segments.inner().writer.is_retired())
+        };
         // The index is deleted last: an index without its data file is harmless, whereas a data file
         // without its index needs a repair.
         for kind in [FileKind::Log, FileKind::Index] {
             remove_guarded(
                 backend,
-                &self.spec.open_files,
-                &self.path_of(segment, kind),
+                &self.segments.spec.open_files,
+                &self.segments.path_of(segment, kind),
                 Pace::Limited,
                 &lock,
             )

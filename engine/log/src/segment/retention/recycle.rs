@@ -4,8 +4,8 @@
 
 use crate::partition_label::partition_event;
 use crate::segment::files::{FileKind, OpenFiles};
+use crate::segment::retention::Retention;
 use crate::segment::retention::delete::{Pace, list, remove_file};
-use crate::segment::segments::Segments;
 use flumen_io::{IoBackend, Mono, PathKind};
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
@@ -96,21 +96,23 @@ impl<B: IoBackend> OpenFiles<B> {
     }
 }
 
-impl<B: IoBackend> Segments<B> {
+impl<B: IoBackend> Retention<'_, B> {
     /// Sets whether the partition gives and takes recycled files. A compacted one must not, or deleted values
     /// would stay on disk.
-    pub fn set_recycling(&self, recycles: bool) {
-        self.inner_mut().recycles = recycles;
+    pub fn set_recycling(self, recycles: bool) {
+        self.segments.inner_mut().retention.recycles = recycles;
     }
 
     /// Recycles a trimmed segment's file if one is needed. The caller holds the write lock, so no other task
     /// is deleting it.
-    pub(in crate::segment) async fn recycle_file(&self, backend: &B, base_offset: u64, bytes: u64) {
-        let files = &self.spec.open_files;
-        let Some(dir) = files.recycled.dir_for(bytes, backend.now()).filter(|_| self.inner().recycles) else {
+    pub(in crate::segment) async fn recycle_file(self, backend: &B, base_offset: u64, bytes: u64) {
+        let files = &self.segments.spec.open_files;
+        let Some(dir) =
+            files.recycled.dir_for(bytes, backend.now()).filter(|_| self.segments.inner().retention.recycles)
+        else {
             return;
         };
-        let from = self.path(base_offset, FileKind::Log);
+        let from = self.segments.path(base_offset, FileKind::Log);
         let path = dir.join(format!("{:016x}", backend.entropy()));
         let is_complete = matches!(backend.path_kind(&from).await, Ok(PathKind::File(size)) if size == bytes);
         if !is_complete
@@ -121,7 +123,7 @@ impl<B: IoBackend> Segments<B> {
         }
         // The rename must be durable. If the old name reappeared after a crash, the next startup would delete
         // the file along with its new contents.
-        for changed in [&self.spec.dir, &dir].into_iter().map(PathBuf::as_path).chain(dir.parent()) {
+        for changed in [&self.segments.spec.dir, &dir].into_iter().map(PathBuf::as_path).chain(dir.parent()) {
             if files.sync_dir(backend, changed).await.is_err() {
                 return files.discard_recycled_file(backend, &path, Pace::Unlimited).await;
             }
@@ -131,11 +133,13 @@ impl<B: IoBackend> Segments<B> {
 
     /// Renames a recycled file to a new segment's name, if it is about as large as the previous segment.
     /// The caller holds the write lock.
-    pub(in crate::segment) async fn reuse_recycled_file(&self, backend: &B, base_offset: u64) {
-        let before = self.inner().sealed.last().map(|last| last.bytes);
-        let files = &self.spec.open_files;
-        let is_free = self.inner().bypass.kept_bytes(base_offset).is_none();
-        let Some(before) = before.filter(|_| is_free && self.inner().recycles) else { return };
+    pub(in crate::segment) async fn reuse_recycled_file(self, backend: &B, base_offset: u64) {
+        let before = self.segments.inner().sealed.last().map(|last| last.bytes);
+        let files = &self.segments.spec.open_files;
+        let is_free = self.segments.inner().bypass.kept_bytes(base_offset).is_none();
+        let Some(before) = before.filter(|_| is_free && self.segments.inner().retention.recycles) else {
+            return;
+        };
         files.recycled.wanted_at.set(Some(backend.now()));
         let fits = |recycled_file: &mut RecycledFile| {
             (before / 2..=before + EXCESS_BYTES_MAX.min(before / 4)).contains(&recycled_file.bytes)
@@ -143,10 +147,19 @@ impl<B: IoBackend> Segments<B> {
         let Some(recycled_file) = files.recycled.files.borrow_mut().extract_if(.., fits).next() else {
             return;
         };
-        match backend.rename(&recycled_file.path, &self.path(base_offset, FileKind::Log)).await {
+        match backend.rename(&recycled_file.path, &self.segments.path(base_offset, FileKind::Log)).await {
             Ok(()) => {
-                recycled_file.path.parent().into_iter().for_each(|dir| self.note_dirty_dir(dir));
-                partition_event!(debug, self.label(), base_offset, "reusing the file of an expired segment");
+                recycled_file
+                    .path
+                    .parent()
+                    .into_iter()
+                    .for_each(|dir| self.segments.writer().note_dirty_dir(dir));
+                partition_event!(
+                    debug,
+                    self.segments.label(),
+                    base_offset,
+                    "reusing the file of an expired segment"
+                );
             }
             Err(_) => files.recycled.files.borrow_mut().push(recycled_file),
         }

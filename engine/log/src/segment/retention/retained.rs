@@ -1,11 +1,10 @@
-//! Queries about the records that remain in the segments: their size after the log start, and offsets lost in
-//! a repair.
+//! Queries about the records that remain in the segments: their size after the log start.
 
 use crate::segment::files::SegmentId;
 use crate::segment::read::budget::ReadBudget;
 use crate::segment::read::reader::SegmentReader;
 use crate::segment::read::splitter::{BatchSplitter, Verdict};
-use crate::segment::segments::Segments;
+use crate::segment::retention::Retention;
 use flumen_io::IoBackend;
 use flumen_model::Offset;
 use flumen_model::batch::BatchView;
@@ -19,23 +18,14 @@ pub struct DeletedPrefix {
     bytes: u64,
 }
 
-impl<B: IoBackend> Segments<B> {
-    /// The first offset at or after `offset` whose loss was not accepted in a repair.
-    pub fn after_loss(&self, offset: Offset) -> Offset {
-        Offset(self.inner().lost.skip(offset.0))
-    }
-
-    /// Whether a repair has accepted the loss of a record in a range.
-    pub fn has_loss_in(&self, from: Offset, to: Offset) -> bool {
-        from < to && self.inner().lost.next_from(from.0).is_some_and(|lost| lost < to.0)
-    }
-
+impl<B: IoBackend> Retention<'_, B> {
     /// The size of the batches that have records at or after `log_start`. Too high if `deleted` is out of
     /// date, never too low.
-    pub fn retained_bytes(&self, log_start: Offset, deleted: DeletedPrefix) -> u64 {
-        let inner = self.inner();
+    pub fn retained_bytes(self, log_start: Offset, deleted: DeletedPrefix) -> u64 {
+        let inner = self.segments.inner();
         let sealed = inner.sealed.iter().map(|one| (one.id(), one.end_offset, one.bytes));
-        let active = inner.active.iter().map(|one| (self.id(one.base_offset), one.end_offset(), one.bytes));
+        let active =
+            inner.active.iter().map(|one| (self.segments.id(one.base_offset), one.end_offset(), one.bytes));
         let in_segments = sealed.chain(active).map(|(segment, end_offset, bytes)| match segment {
             _ if end_offset <= log_start.0 => 0,
             segment if segment == deleted.segment => bytes.saturating_sub(deleted.bytes),
@@ -49,20 +39,20 @@ impl<B: IoBackend> Segments<B> {
     /// Finds `log_start` in its segment, without I/O if `previous` is still correct. `None` if there is no
     /// segment or a read fails.
     pub async fn deleted_prefix(
-        &self,
+        self,
         backend: &B,
         budget: &ReadBudget,
         log_start: Offset,
         previous: DeletedPrefix,
     ) -> Option<DeletedPrefix> {
-        let view = self.view_at(log_start.0)?;
+        let view = self.segments.view_at(log_start.0)?;
         let segment = view.id();
         let end_offset = log_start.0.min(view.end_offset());
         if (segment, end_offset) == (previous.segment, previous.end_offset) {
             return Some(previous);
         }
-        let mut bytes = self.position_near(backend, &view, end_offset).await.ok()?;
-        let mut reader = SegmentReader::new(self, backend, budget, &view, bytes, 1);
+        let mut bytes = self.segments.reader().position_near(backend, &view, end_offset).await.ok()?;
+        let mut reader = SegmentReader::new(self.segments, backend, budget, &view, bytes, 1);
         let mut splitter = BatchSplitter::new(bytes);
         let mut count = |batch: &BatchView<'_>, position: u64| {
             if batch.last_offset() >= log_start {

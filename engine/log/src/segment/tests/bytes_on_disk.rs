@@ -171,11 +171,11 @@ fn a_file_holds_the_batches_verbatim_without_padding_between_them() {
         let segments = empty();
         for batch in pushed {
             segments.push(batch);
-            segments.flush(&backend, true, roll(250_000)).await.expect("space");
+            segments.writer().flush(&backend, true, roll(250_000)).await.expect("space");
         }
         // Roll once more, so that all segments but the last are sealed.
         segments.push(batch(9_999, 1 << 40, 1, 0, 0));
-        segments.flush(&backend, true, roll(1)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(1)).await.expect("space");
     });
     let mut stored = Vec::new();
     let mut base_offsets = Vec::new();
@@ -208,9 +208,9 @@ fn index_blocks_are_written_as_they_fill_and_never_rewritten() {
     let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         old.into_iter().for_each(|batch| segments.push(batch));
-        segments.flush(&backend, true, roll(1 << 30)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(1 << 30)).await.expect("space");
         let state = segments.state();
-        segments.sync(&backend).await.expect("the disk is healthy");
+        segments.writer().sync(&backend).await.expect("the disk is healthy");
         let active = state.active.as_ref().expect("flushed");
         assert_eq!((active.index_blocks, active.entries.len()), (1, 91 - 64));
         state.encode()
@@ -223,9 +223,9 @@ fn index_blocks_are_written_as_they_fill_and_never_rewritten() {
     run(&world, 2, move |backend| async move {
         let segments = Segments::restore(spec(), &SegmentsState::decode(restored).expect("intact"));
         new.iter().for_each(|batch| segments.push(batch.clone()));
-        segments.flush(&backend, true, roll(1 << 30)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(1 << 30)).await.expect("space");
         segments.push(batch(9_999, 150, 1, 0, 0));
-        segments.flush(&backend, true, roll(1)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(1)).await.expect("space");
     });
     let after = world.read_file(&path).expect("there");
     let chunks = (150 * all[0].bytes.len()).div_ceil(CHUNK_BYTES);

@@ -16,9 +16,9 @@ fn stored(world: &MemWorld, all: &[BatchRef], segment_bytes: u64) -> Bytes {
     run(world, 1, move |backend| async move {
         let segments = empty();
         all.into_iter().for_each(|batch| segments.push(batch));
-        segments.flush(&backend, true, roll(segment_bytes)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(segment_bytes)).await.expect("space");
         let state = segments.state().encode();
-        segments.sync(&backend).await.expect("the disk is healthy");
+        segments.writer().sync(&backend).await.expect("the disk is healthy");
         state
     })
 }
@@ -33,13 +33,13 @@ async fn look_on(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) -> (Vec<
     let mut errors = Vec::new();
     for batch in all {
         let (from, end) = (Offset(batch.base_offset), segments.end_offset());
-        match segments.read(backend, &budget(), from, end, 1).await {
+        match segments.reader().read(backend, &budget(), from, end, 1).await {
             Ok(got) => check_read(all, from.0, end.0, 1, &got),
             Err(error) => errors.push(error),
         }
     }
     let mut found = VerifyResults::default();
-    segments.verify(backend, &budget(), &mut found).await;
+    segments.repairer().verify(backend, &budget(), &mut found).await;
     (errors, found)
 }
 
@@ -65,7 +65,7 @@ fn corruption_of_any_byte_of_a_sealed_segment_is_reported_and_never_served() {
             for position in 0..size {
                 outside().corrupt(&path, position, 1 << (position % 8)).expect("there");
                 let mut found = VerifyResults::default();
-                restore(&state).verify(&backend, &budget(), &mut found).await;
+                restore(&state).repairer().verify(&backend, &budget(), &mut found).await;
                 let corruption = &found.corruptions[0];
                 let near = corruption.position <= position && position < corruption.position + 65_536;
                 assert!(corruption.file == path && near, "{position} of {}: {corruption:?}", path.display());
@@ -79,8 +79,11 @@ fn corruption_of_any_byte_of_a_sealed_segment_is_reported_and_never_served() {
                 let (errors, _) = look_on(&backend, &state, &all).await;
                 if is_index {
                     assert_eq!(errors, [], "the batches are intact");
-                    let repaired =
-                        restore(&state).repair(&backend, &budget(), Offset(0)).await.expect("space");
+                    let repaired = restore(&state)
+                        .repairer()
+                        .repair(&backend, &budget(), Offset(0))
+                        .await
+                        .expect("space");
                     assert_eq!(repaired.lost, []);
                 } else {
                     assert_eq!(errors.len(), 4, "nothing of the chunk is served");
@@ -139,13 +142,17 @@ fn a_read_ends_before_corruption_and_the_next_one_fails() {
     run(&world, 3, move |backend| async move {
         let segments = restore(&state);
         let end = segments.end_offset();
-        let got =
-            segments.read(&backend, &budget(), Offset(0), end, 1 << 20).await.expect("up to the corruption");
+        let got = segments
+            .reader()
+            .read(&backend, &budget(), Offset(0), end, 1 << 20)
+            .await
+            .expect("up to the corruption");
         check_read(&all, 0, end.0, 1 << 20, &got);
         let bytes: usize = got.iter().map(Bytes::len).sum();
         let next = (bytes / all[0].bytes.len()) as u64;
         assert_eq!(next, 32, "all whole batches of the two good chunks");
-        let error = segments.read(&backend, &budget(), Offset(next), end, 1).await.expect_err("corrupt");
+        let error =
+            segments.reader().read(&backend, &budget(), Offset(next), end, 1).await.expect_err("corrupt");
         assert_eq!(error.code, Code::Corrupt);
     });
 }
@@ -238,14 +245,19 @@ fn a_missing_active_file_does_not_affect_later_batches() {
             let segments = restore(&state);
             let new: Vec<BatchRef> = (30..90).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
             new.iter().for_each(|batch| segments.push(batch.clone()));
-            segments.flush(&backend, true, roll(1 << 20)).await.expect("new ones go to a new segment");
-            segments.sync(&backend).await.expect("the disk is healthy");
+            segments
+                .writer()
+                .flush(&backend, true, roll(1 << 20))
+                .await
+                .expect("new ones go to a new segment");
+            segments.writer().sync(&backend).await.expect("the disk is healthy");
             segments.evict(usize::MAX);
             read_all(&backend, &segments, &new, 30, 100_000).await;
-            let lost = segments.read(&backend, &budget(), Offset(0), Offset(90), 1).await.expect_err(what);
+            let lost =
+                segments.reader().read(&backend, &budget(), Offset(0), Offset(90), 1).await.expect_err(what);
             assert_eq!(lost.code, Code::Corrupt);
             let mut found = VerifyResults::default();
-            segments.verify(&backend, &budget(), &mut found).await;
+            segments.repairer().verify(&backend, &budget(), &mut found).await;
             assert!(
                 found.corruptions.iter().all(|corruption| corruption.file == file(0, "log")),
                 "{:?}",
@@ -269,7 +281,7 @@ fn a_missing_or_corrupt_index_of_the_active_segment_only_seals_it() {
         run(&world, 3, move |backend| async move {
             let segments = restore(&state);
             let mut found = VerifyResults::default();
-            segments.verify(&backend, &budget(), &mut found).await;
+            segments.repairer().verify(&backend, &budget(), &mut found).await;
             assert!(
                 found.corruptions.iter().all(|corruption| corruption.in_index)
                     && !found.corruptions.is_empty()
@@ -279,12 +291,12 @@ fn a_missing_or_corrupt_index_of_the_active_segment_only_seals_it() {
             assert!(segments.state().active.is_none(), "it was sealed to rebuild the index");
             let next = batch(101, 100, 1, 9_000, 0);
             segments.push(next.clone());
-            segments.flush(&backend, true, roll(1 << 30)).await.expect("a new segment");
+            segments.writer().flush(&backend, true, roll(1 << 30)).await.expect("a new segment");
             segments.evict(usize::MAX);
             let all = [all, vec![next]].concat();
             read_all(&backend, &segments, &all, 0, 300_000).await;
             let mut found = VerifyResults::default();
-            segments.verify(&backend, &budget(), &mut found).await;
+            segments.repairer().verify(&backend, &budget(), &mut found).await;
             assert_eq!((found.corruptions, found.lost), (vec![], vec![]));
         });
     }
@@ -299,7 +311,8 @@ fn a_segment_of_another_partition_is_not_served() {
         let mut foreign = spec::<MemBackend>();
         foreign.seed ^= 1;
         let segments = Segments::restore(foreign, &SegmentsState::decode(state).expect("intact"));
-        let error = segments.read(&backend, &budget(), Offset(0), Offset(30), 1).await.expect_err("foreign");
+        let error =
+            segments.reader().read(&backend, &budget(), Offset(0), Offset(30), 1).await.expect_err("foreign");
         assert!(error.message.contains("belongs to another"), "{error}");
     });
 }
@@ -311,13 +324,13 @@ fn a_failed_fsync_is_never_retried() {
     run(&world, 1, |backend| async move {
         let segments = empty();
         (0..10).for_each(|i| segments.push(batch(i + 1, i, 1, 7_000, 0)));
-        segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("space");
         for _ in 0..2 {
-            assert_eq!(segments.sync(&backend).await.expect_err("failed").code, Code::LogFailed);
+            assert_eq!(segments.writer().sync(&backend).await.expect_err("failed").code, Code::LogFailed);
         }
         segments.push(batch(11, 10, 1, 7_000, 0));
         assert_eq!(
-            segments.flush(&backend, true, roll(1 << 20)).await.expect_err("failed").code,
+            segments.writer().flush(&backend, true, roll(1 << 20)).await.expect_err("failed").code,
             Code::LogFailed
         );
         assert!(segments.state().covered_index() == 11, "the journal still has everything");
@@ -334,21 +347,25 @@ fn a_full_disk_loses_nothing_and_flushing_resumes_when_there_is_space() {
         let segments = empty();
         pushed.iter().for_each(|batch| segments.push(batch.clone()));
         for _ in 0..3 {
-            let error = segments.flush(&backend, true, roll(256 * 1024)).await.expect_err("the disk is full");
+            let error = segments
+                .writer()
+                .flush(&backend, true, roll(256 * 1024))
+                .await
+                .expect_err("the disk is full");
             assert_eq!(error.code, Code::DiskFull);
         }
         let half: u64 = segments.end_offset().0 / 2;
         segments.evict(usize::MAX);
         read_all(&backend, &segments, &pushed, half, 100_000).await;
         let state = segments.state().encode();
-        segments.sync(&backend).await.expect("the written part can be synced");
+        segments.writer().sync(&backend).await.expect("the written part can be synced");
         state
     });
     world.crash(3);
     world.set_space_limit(None);
     run(&world, 2, move |backend| async move {
         let segments = restore(&state);
-        segments.flush(&backend, true, roll(256 * 1024)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(256 * 1024)).await.expect("space");
         segments.evict(usize::MAX);
         read_all(&backend, &segments, &all, 0, 100_000).await;
     });
@@ -363,12 +380,13 @@ fn a_segment_started_on_a_full_disk_is_not_an_orphan() {
     let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         pushed.into_iter().for_each(|batch| segments.push(batch));
-        let error = segments.flush(&backend, true, roll(1 << 20)).await.expect_err("the disk is full");
+        let error =
+            segments.writer().flush(&backend, true, roll(1 << 20)).await.expect_err("the disk is full");
         assert_eq!(error.code, Code::DiskFull);
-        segments.remove_orphans(&backend).await.expect("the disk is healthy");
+        segments.retention().remove_orphans(&backend).await.expect("the disk is healthy");
         backend.world().set_space_limit(None);
-        segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
-        segments.sync(&backend).await.expect("the disk is healthy");
+        segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("space");
+        segments.writer().sync(&backend).await.expect("the disk is healthy");
         segments.state().encode()
     });
     run(

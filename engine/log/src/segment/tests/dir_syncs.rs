@@ -27,11 +27,11 @@ fn flushes_of(rounds: &'static [&'static [u64]], seed: u64) -> usize {
                 let spec = SegmentsSpec { open_files: open_files.clone(), ..spec_at(&dir(number)) };
                 let segments = Segments::empty(spec);
                 batches(number, 20, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-                segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
+                segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("space");
                 begun.push((number, segments));
             }
             for (number, segments) in begun {
-                segments.sync(&backend).await.expect("the disk is healthy");
+                segments.writer().sync(&backend).await.expect("the disk is healthy");
                 states.push((number, segments.state().encode()));
             }
         }

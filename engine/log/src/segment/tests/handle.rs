@@ -14,9 +14,9 @@ fn an_empty_partition_is_small_and_has_no_file() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         let segments = empty();
-        let done = segments.flush(&backend, true, roll(1 << 20)).await.expect("nothing to do");
+        let done = segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("nothing to do");
         assert_eq!(done.bytes, 0);
-        segments.sync(&backend).await.expect("nothing to do");
+        segments.writer().sync(&backend).await.expect("nothing to do");
         assert_eq!(segments.state().encode().len(), 44, "its checkpoint is small too");
         assert_eq!((segments.start_offset(), segments.end_offset()), (Offset(0), Offset(0)));
         assert_eq!(segments.max_timestamp(), None);
@@ -32,10 +32,10 @@ fn less_than_a_block_stays_in_memory_and_in_the_checkpoint() {
     let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         pushed.into_iter().for_each(|batch| segments.push(batch));
-        segments.flush(&backend, true, roll(1 << 20)).await.expect("no I/O");
+        segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("no I/O");
         assert_eq!(segments.evict(usize::MAX), 2769, "the tail is kept beside the cache");
         assert_eq!(segments.cached_bytes(), 0);
-        segments.sync(&backend).await.expect("no I/O");
+        segments.writer().sync(&backend).await.expect("no I/O");
         segments.state().encode()
     });
     assert!(world.files().is_empty(), "no file and no directory");
@@ -53,13 +53,13 @@ fn less_than_a_chunk_is_flushed_only_if_forced() {
     run(&world, 1, |backend| async move {
         let segments = empty();
         segments.push(batch(1, 0, 1, 60_000, 0));
-        assert_eq!(segments.flush(&backend, false, roll(1 << 20)).await.expect("space").bytes, 0);
+        assert_eq!(segments.writer().flush(&backend, false, roll(1 << 20)).await.expect("space").bytes, 0);
         segments.push(batch(2, 1, 1, 10_000, 0));
-        let done = segments.flush(&backend, false, roll(1 << 20)).await.expect("space");
+        let done = segments.writer().flush(&backend, false, roll(1 << 20)).await.expect("space");
         assert_eq!(done.bytes, 17 * 4096);
         assert!(segments.unflushed_bytes() < 4096);
         segments.push(batch(3, 2, 1, 5_000, 0));
-        assert_eq!(segments.flush(&backend, true, roll(1 << 20)).await.expect("space").bytes, 4096);
+        assert_eq!(segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("space").bytes, 4096);
     });
 }
 
@@ -75,7 +75,7 @@ fn the_cache_serves_the_end_of_the_log_without_copies() {
         assert!(segments.cached(Offset(0), end, 1, &mut out), "all is in memory");
         assert_eq!(out.len(), 1, "one batch although it is larger");
         assert_eq!(out[0].as_ptr(), all[0].bytes.as_ptr(), "shared, not copied");
-        segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("space");
         let half: usize = all[..30].iter().map(|batch| batch.cache_cost()).sum();
         assert_eq!(segments.evict(half), half);
         for from in 0..end.0 {
@@ -101,7 +101,7 @@ fn pending_batches_are_never_evicted() {
         let segments = empty();
         segments.push(batch(1, 0, 1, 9000, 0));
         assert_eq!(segments.evict(usize::MAX), 0);
-        segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("space");
         segments.push(batch(2, 1, 1, 10, 0));
         assert!(segments.evict(usize::MAX) > 9000);
         assert!(segments.cached_bytes() > 0, "the second batch exists only in the cache");
@@ -114,7 +114,8 @@ fn offsets_that_are_not_stored_are_out_of_range() {
     run(&world, 1, |backend| async move {
         let segments = Segments::empty_at(spec(), Offset(100));
         segments.push(batch(1, 120, 2, 10, 0));
-        let read = async |from| segments.read(&backend, &budget(), Offset(from), Offset(122), 1000).await;
+        let read =
+            async |from| segments.reader().read(&backend, &budget(), Offset(from), Offset(122), 1000).await;
         for from in [0, 99, 123] {
             assert_eq!(read(from).await.expect_err("not stored").code, Code::OffsetOutOfRange);
         }
@@ -133,7 +134,7 @@ fn reads_stop_at_the_high_watermark() {
     run(&world, 1, move |backend| async move {
         let segments = empty();
         all.iter().for_each(|batch| segments.push(batch.clone()));
-        segments.flush(&backend, true, roll(128 * 1024)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(128 * 1024)).await.expect("space");
         segments.evict(usize::MAX);
         let mut rng = Rng::new(4);
         for _ in 0..200 {
@@ -141,6 +142,7 @@ fn reads_stop_at_the_high_watermark() {
             let from = rng.below(end + 1);
             let bytes_max = rng.below(300_000) as usize;
             let got = segments
+                .reader()
                 .read(&backend, &budget(), Offset(from), Offset(end), bytes_max)
                 .await
                 .expect("intact");
@@ -170,14 +172,14 @@ fn a_segment_rolls_by_size_and_by_age_and_never_within_a_batch() {
         for i in 0..20 {
             segments.push(batch(i + 1, i, 1, 30_000, 1000 * i as i64));
         }
-        let by_size = segments.flush(&backend, true, roll(100_000)).await.expect("space");
+        let by_size = segments.writer().flush(&backend, true, roll(100_000)).await.expect("space");
         assert_eq!((by_size.sealed, segments.segments()), (6, 7), "three batches each");
         let segments = Segments::empty(spec_at("/data/t/aged/0"));
         for i in 0..20 {
             segments.push(batch(i + 1, i, 1, 10, 1000 * i as i64));
         }
         let limits = crate::RollLimits { segment_bytes: 1 << 20, segment_ms: 4000 };
-        let by_age = segments.flush(&backend, true, limits).await.expect("space");
+        let by_age = segments.writer().flush(&backend, true, limits).await.expect("space");
         assert_eq!((by_age.sealed, segments.segments()), (3, 4), "five seconds each");
     });
 }
@@ -187,12 +189,17 @@ fn retention_selects_whole_segments() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         let segments = empty();
-        let by_time = |now: i64, ms: i64| segments.expired_by_age(UnixMillis(now - ms), Offset(u64::MAX));
-        assert_eq!((by_time(1_000_000, 1), segments.expired_by_size(1)), (None, None), "nothing is stored");
+        let by_time =
+            |now: i64, ms: i64| segments.retention().expired_by_age(UnixMillis(now - ms), Offset(u64::MAX));
+        assert_eq!(
+            (by_time(1_000_000, 1), segments.retention().expired_by_size(1)),
+            (None, None),
+            "nothing is stored"
+        );
         for i in 0..10 {
             segments.push(batch(i + 1, i, 1, 40_000, 1000 * i as i64));
         }
-        segments.flush(&backend, true, roll(100_000)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(100_000)).await.expect("space");
         assert_eq!(segments.segments(), 5);
         assert_eq!(by_time(10_000, 20_000), None);
         assert_eq!(
@@ -206,13 +213,13 @@ fn retention_selects_whole_segments() {
             Some(Offset(10)),
             "everything is too old, the active one included"
         );
-        let below = |limit| segments.expired_by_age(UnixMillis(1_000_000), Offset(limit));
+        let below = |limit| segments.retention().expired_by_age(UnixMillis(1_000_000), Offset(limit));
         assert_eq!(
             [1, 5, 9].map(below),
             [None, Some(Offset(4)), Some(Offset(8))],
             "records from the limit on are kept"
         );
-        let by_size = |bytes| segments.expired_by_size(bytes);
+        let by_size = |bytes| segments.retention().expired_by_size(bytes);
         assert_eq!(by_size(segments.stored_bytes()), None);
         assert_eq!(by_size(320_000), Some(Offset(2)), "at least this much remains");
         assert_eq!(by_size(0), Some(Offset(8)), "never the active one");
@@ -225,7 +232,7 @@ fn retention_selects_whole_segments() {
 fn records_without_timestamps_never_expire_by_time() {
     let segments: Segments<MemBackend> = empty();
     segments.push(batch(1, 0, 1, 10, -1));
-    assert_eq!(segments.expired_by_age(UnixMillis(i64::MAX), Offset(u64::MAX)), None);
+    assert_eq!(segments.retention().expired_by_age(UnixMillis(i64::MAX), Offset(u64::MAX)), None);
 }
 
 proptest! {

@@ -37,8 +37,8 @@ struct Incarnation {
 impl Incarnation {
     async fn live(mut self, backend: Recorder) {
         let segments = self.wake(&backend);
-        segments.trim(&backend, Offset(self.journal.log_start)).await.expect("boot");
-        segments.remove_orphans(&backend).await.expect("boot");
+        segments.retention().trim(&backend, Offset(self.journal.log_start)).await.expect("boot");
+        segments.retention().remove_orphans(&backend).await.expect("boot");
         let covered = segments.state().covered_index();
         let replay = self.all.partition_point(|batch| batch.index <= covered);
         assert!(replay <= self.journal.pushed, "a checkpoint holds nothing that was not pushed");
@@ -81,8 +81,8 @@ impl Incarnation {
                 self.journal.pushed = until;
                 self.tell();
             }
-            5 => drop(segments.flush(backend, false, roll(segment_bytes)).await.expect("space")),
-            6 => drop(segments.flush(backend, true, roll(segment_bytes)).await.expect("space")),
+            5 => drop(segments.writer().flush(backend, false, roll(segment_bytes)).await.expect("space")),
+            6 => drop(segments.writer().flush(backend, true, roll(segment_bytes)).await.expect("space")),
             7 => {
                 segments.evict(self.rng.below(200_000) as usize);
             }
@@ -93,16 +93,16 @@ impl Incarnation {
                 let by = if all_of_it { span } else { self.rng.below(span / 2 + 1) };
                 self.journal.log_start += by;
                 self.tell();
-                segments.trim(backend, Offset(self.journal.log_start)).await.expect("deletes");
+                segments.retention().trim(backend, Offset(self.journal.log_start)).await.expect("deletes");
             }
             _ => self.read(backend, segments).await,
         }
     }
 
     async fn checkpoint(&mut self, backend: &Recorder, segments: &Segments<Recorder>) {
-        segments.flush(backend, true, roll(self.segment_bytes)).await.expect("space");
+        segments.writer().flush(backend, true, roll(self.segment_bytes)).await.expect("space");
         let state = segments.state().encode();
-        segments.sync(backend).await.expect("the disk is healthy");
+        segments.writer().sync(backend).await.expect("the disk is healthy");
         self.journal.checkpoint = Some(state);
         self.tell();
     }
@@ -112,7 +112,7 @@ impl Incarnation {
         let from = self.journal.log_start + self.rng.below(end - self.journal.log_start + 1);
         let to = from + self.rng.below(end - from + 1);
         let bytes_max = self.rng.below(200_000) as usize;
-        let got = segments.read(backend, &budget(), Offset(from), Offset(to), bytes_max).await;
+        let got = segments.reader().read(backend, &budget(), Offset(from), Offset(to), bytes_max).await;
         check_read(
             &self.all[..self.journal.pushed],
             from,
@@ -126,7 +126,7 @@ impl Incarnation {
         segments.evict(usize::MAX);
         read_all(backend, segments, &self.all[..self.journal.pushed], self.journal.log_start, 100_000).await;
         let mut found = VerifyResults::default();
-        segments.verify(backend, &budget(), &mut found).await;
+        segments.repairer().verify(backend, &budget(), &mut found).await;
         assert_eq!(found.corruptions, [], "nothing is corrupt");
     }
 }
@@ -231,11 +231,11 @@ fn flush_all(
         let covered = segments.state().covered_index();
         for (i, batch) in all.iter().enumerate().filter(|(_, batch)| batch.index > covered) {
             segments.push(batch.clone());
-            segments.flush(&backend, false, roll(200_000)).await.expect("space");
+            segments.writer().flush(&backend, false, roll(200_000)).await.expect("space");
             if i % 100 == 99 {
-                segments.flush(&backend, true, roll(200_000)).await.expect("space");
+                segments.writer().flush(&backend, true, roll(200_000)).await.expect("space");
                 let state = segments.state().encode();
-                segments.sync(&backend).await.expect("the disk is healthy");
+                segments.writer().sync(&backend).await.expect("the disk is healthy");
                 tell.send(state).expect("the test waits");
             }
         }

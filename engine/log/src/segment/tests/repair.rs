@@ -19,9 +19,9 @@ fn stored(world: &MemWorld, all: &[BatchRef], segment_bytes: u64) -> Bytes {
     run(world, 1, move |backend| async move {
         let segments = Segments::empty(spec());
         all.into_iter().for_each(|batch| segments.push(batch));
-        segments.flush(&backend, true, roll(segment_bytes)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(segment_bytes)).await.expect("space");
         let state = segments.state().encode();
-        segments.sync(&backend).await.expect("the disk is healthy");
+        segments.writer().sync(&backend).await.expect("the disk is healthy");
         state
     })
 }
@@ -41,6 +41,7 @@ async fn all_bytes(backend: &MemBackend, segments: &Segments<MemBackend>, bytes_
     let mut out = Vec::new();
     while segments.skip_lost(next) < end {
         let runs = segments
+            .reader()
             .read(backend, &budget(), next, end, bytes_max)
             .await
             .expect("the remaining records are intact");
@@ -71,19 +72,19 @@ fn outside_of(all: &[BatchRef], lost: &[(Offset, Offset)]) -> Vec<u8> {
 async fn repair_and_look(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) -> Vec<(Offset, Offset)> {
     let segments = restore(state);
     let mut before = VerifyResults::default();
-    segments.verify(backend, &budget(), &mut before).await;
-    let repaired = segments.repair(backend, &budget(), Offset(0)).await.expect("space");
+    segments.repairer().verify(backend, &budget(), &mut before).await;
+    let repaired = segments.repairer().repair(backend, &budget(), Offset(0)).await.expect("space");
     assert_eq!(repaired.is_empty(), before.corruptions.is_empty(), "{:?}", before.corruptions);
     let expected = outside_of(all, &repaired.lost);
     assert!(all_bytes(backend, &segments, 100_000).await == expected, "everything else is served");
-    segments.sync(backend).await.expect("the disk is healthy");
+    segments.writer().sync(backend).await.expect("the disk is healthy");
 
     let segments = restore(&segments.state().encode());
     assert!(all_bytes(backend, &segments, 1).await == expected, "and after a restart");
     let mut after = VerifyResults::default();
-    segments.verify(backend, &budget(), &mut after).await;
+    segments.repairer().verify(backend, &budget(), &mut after).await;
     assert_eq!((after.corruptions, after.lost), (vec![], vec![]), "accepted losses are not corruption");
-    let again = segments.repair(backend, &budget(), Offset(0)).await.expect("space");
+    let again = segments.repairer().repair(backend, &budget(), Offset(0)).await.expect("space");
     assert!(again.is_empty(), "a second repair finds nothing: {again:?}");
 
     // A crash may lose the checkpoint but keep the rebuilt indexes. Corrupt data must not be served then
@@ -91,7 +92,7 @@ async fn repair_and_look(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) 
     let segments = restore(state);
     for batch in all {
         let (from, end) = (Offset(batch.base_offset), segments.end_offset());
-        match segments.read(backend, &budget(), from, end, 1).await {
+        match segments.reader().read(backend, &budget(), from, end, 1).await {
             Ok(got) => check_read(all, from.0, end.0, 1, &got),
             Err(error) => assert_eq!(error.code, Code::Corrupt),
         }
@@ -137,7 +138,7 @@ fn a_lookup_by_time_skips_lost_ranges() {
     }
     run(&world, 2, move |backend| async move {
         let segments = restore(&state);
-        let lost = segments.repair(&backend, &budget(), Offset(0)).await.expect("space").lost;
+        let lost = segments.repairer().repair(&backend, &budget(), Offset(0)).await.expect("space").lost;
         look_up_all(&backend, &segments, &all, &lost).await;
         // A lost range stays lost even if its bytes are intact again, so that all kinds of reads agree.
         for chunk in [0, 2, 3, 6] {
@@ -160,7 +161,8 @@ async fn look_up_all(
     assert!(kept.len() < all.len());
     for timestamp in (999_800..1_005_400).step_by(13) {
         let from = timestamp as u64 % 1_000;
-        let found = segments.offset_for_time(backend, &budget(), Offset(from), UnixMillis(timestamp)).await;
+        let found =
+            segments.reader().offset_for_time(backend, &budget(), Offset(from), UnixMillis(timestamp)).await;
         let expected = kept.iter().find(|b| b.last_offset >= from && b.max_timestamp >= timestamp);
         let expected = expected.map(|b| (Offset(b.base_offset.max(from)), UnixMillis(b.max_timestamp)));
         assert_eq!(found.expect("intact"), expected, "time {timestamp} from {from}");
@@ -180,9 +182,9 @@ fn a_whole_segment_can_be_lost_and_a_trim_drops_the_range() {
             let lost = repair_and_look(&backend, &state, &all).await;
             assert_eq!(lost, [(Offset(142), Offset(163))]);
             let segments = restore(&state);
-            segments.repair(&backend, &budget(), Offset(0)).await.expect("space");
+            segments.repairer().repair(&backend, &budget(), Offset(0)).await.expect("space");
             assert_eq!(segments.skip_lost(Offset(42)), Offset(163), "no batch is between");
-            segments.trim(&backend, Offset(170)).await.expect("deletes");
+            segments.retention().trim(&backend, Offset(170)).await.expect("deletes");
             assert_eq!(
                 segments.state(),
                 SegmentsState::decode(segments.state().encode()).expect("the disk is healthy")
@@ -202,14 +204,16 @@ fn the_end_of_the_active_segment_can_be_lost_and_the_log_continues() {
         let lost = repair_and_look(&backend, &state, &all).await;
         assert_eq!(lost, [(Offset(37), Offset(40))], "the last chunk, including its in-memory tail");
         let segments = restore(&state);
-        segments.repair(&backend, &budget(), Offset(0)).await.expect("space");
-        let end = segments.read(&backend, &budget(), Offset(38), Offset(40), 1).await.expect("its end");
+        segments.repairer().repair(&backend, &budget(), Offset(0)).await.expect("space");
+        let end =
+            segments.reader().read(&backend, &budget(), Offset(38), Offset(40), 1).await.expect("its end");
         assert!(end.is_empty(), "a reader in the lost range waits for new records");
         let next = batch(41, 40, 1, 9_000, 0);
         segments.push(next.clone());
-        segments.flush(&backend, true, roll(1 << 20)).await.expect("a new segment");
+        segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("a new segment");
         segments.evict(usize::MAX);
-        let read = segments.read(&backend, &budget(), Offset(38), Offset(41), 1).await.expect("stored");
+        let read =
+            segments.reader().read(&backend, &budget(), Offset(38), Offset(41), 1).await.expect("stored");
         assert_eq!(read, [next.bytes]);
     });
 }
@@ -225,25 +229,30 @@ fn verification_after_a_failed_read_finds_the_first_unservable_offset() {
     run(&world, 3, move |backend| async move {
         let segments = restore(&state);
         assert_eq!(
-            segments.find_corruption(&backend, &budget(), Offset(0)).await,
+            segments.repairer().find_corruption(&backend, &budget(), Offset(0)).await,
             None,
             "no read has failed yet"
         );
-        let error =
-            segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("corrupt");
+        let error = segments
+            .reader()
+            .read(&backend, &budget(), Offset(90), Offset(100), 1)
+            .await
+            .expect_err("corrupt");
         assert_eq!(error.code, Code::Corrupt);
         let corrupt_segment = segments
+            .repairer()
             .find_corruption(&backend, &budget(), Offset(0))
             .await
             .expect("the corruption is confirmed");
         assert_eq!((corrupt_segment.from, corrupt_segment.corruption.position), (Offset(32), 2 * CHUNK));
         assert_eq!(
-            segments.find_corruption(&backend, &budget(), Offset(0)).await,
+            segments.repairer().find_corruption(&backend, &budget(), Offset(0)).await,
             None,
             "no read has failed since"
         );
-        segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("corrupt");
+        segments.reader().read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("corrupt");
         let corrupt_segment = segments
+            .repairer()
             .find_corruption(&backend, &budget(), Offset(70))
             .await
             .expect("after the log start offset");
@@ -259,10 +268,11 @@ fn a_transient_read_error_is_not_corruption() {
     run(&world, 3, move |backend| async move {
         let segments = restore(&state);
         outside().fail_next(flumen_io::mem::DiskOp::Read, ".log");
-        let error = segments.read(&backend, &budget(), Offset(0), Offset(30), 1).await.expect_err("failed");
+        let error =
+            segments.reader().read(&backend, &budget(), Offset(0), Offset(30), 1).await.expect_err("failed");
         assert_eq!(error.code, Code::Corrupt);
-        assert_eq!(segments.find_corruption(&backend, &budget(), Offset(0)).await, None);
-        segments.read(&backend, &budget(), Offset(0), Offset(30), 1).await.expect("intact");
+        assert_eq!(segments.repairer().find_corruption(&backend, &budget(), Offset(0)).await, None);
+        segments.reader().read(&backend, &budget(), Offset(0), Offset(30), 1).await.expect("intact");
     });
 }
 
@@ -279,8 +289,13 @@ fn corruption_in_both_data_and_index_loses_only_the_affected_chunks() {
     }
     run(&world, 2, move |backend| async move {
         let segments = restore(&state);
-        segments.read(&backend, &budget(), Offset(0), Offset(10), 1).await.expect_err("no index, no read");
+        segments
+            .reader()
+            .read(&backend, &budget(), Offset(0), Offset(10), 1)
+            .await
+            .expect_err("no index, no read");
         let corrupt_segment = segments
+            .repairer()
             .find_corruption(&backend, &budget(), Offset(0))
             .await
             .expect("the corruption is confirmed");
@@ -348,12 +363,16 @@ fn corrupt_records_are_rewritten_in_place() {
             let segments = restore(&state);
             let end = segments.end_offset();
             for batch in &all {
-                let _ = segments.read(&backend, &budget(), Offset(batch.base_offset), end, 1).await;
+                let _ = segments.reader().read(&backend, &budget(), Offset(batch.base_offset), end, 1).await;
             }
-            let corrupt_segment =
-                segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("something is corrupt");
-            segments.mark_for_rewrite(&corrupt_segment);
+            let corrupt_segment = segments
+                .repairer()
+                .find_corruption(&backend, &budget(), Offset(0))
+                .await
+                .expect("something is corrupt");
+            segments.repairer().mark_for_rewrite(&corrupt_segment);
             while let Some((from, to)) = segments
+                .repairer()
                 .next_rewrite_range(&backend, &budget(), Offset(0))
                 .await
                 .expect("the disk is healthy")
@@ -361,9 +380,9 @@ fn corrupt_records_are_rewritten_in_place() {
                 let wanted = all.iter().filter(|one| one.base_offset >= from.0 && one.last_offset < to.0);
                 let some: Vec<BatchRef> = wanted.take(1 + rng.below(5) as usize).cloned().collect();
                 let reached = some.last().map_or(to, |last| Offset(last.last_offset + 1));
-                segments.rewrite(&backend, &some, reached).await.expect("they fit");
+                segments.repairer().rewrite(&backend, &some, reached).await.expect("they fit");
             }
-            assert!(!segments.needs_rewrite());
+            assert!(!segments.repairer().needs_rewrite());
             let expected: Vec<u8> = all.iter().flat_map(|batch| batch.bytes.iter().copied()).collect();
             assert!(all_bytes(&backend, &segments, 100_000).await == expected, "seed {seed}");
         });

@@ -22,8 +22,8 @@ async fn flush_all(backend: &MemBackend, segments: &Rc<Segments<MemBackend>>) {
     let backend = backend.clone();
     let segments = segments.clone();
     let spread = backend.clone().spawn(async move {
-        segments.flush(&backend, true, roll(100_000)).await?;
-        segments.sync(&backend).await
+        segments.writer().flush(&backend, true, roll(100_000)).await?;
+        segments.writer().sync(&backend).await
     });
     spread.await.expect("it only waits");
 }
@@ -110,14 +110,17 @@ fn a_reader_without_a_descriptor_gets_a_retriable_error() {
         backend.world().set_descriptors_max(0);
         let budget = budget();
         let end = segments.end_offset();
-        let read = segments.read(&backend, &budget, Offset(0), end, 100_000).await.map(drop);
-        let found =
-            segments.offset_for_time(&backend, &budget, Offset(0), UnixMillis(1_000_500)).await.map(drop);
+        let read = segments.reader().read(&backend, &budget, Offset(0), end, 100_000).await.map(drop);
+        let found = segments
+            .reader()
+            .offset_for_time(&backend, &budget, Offset(0), UnixMillis(1_000_500))
+            .await
+            .map(drop);
         for refused in [read, found] {
             let error = refused.expect_err("no file can be opened");
             assert_eq!(error.code, Code::ReadFailed, "{error}");
         }
-        assert_eq!(segments.find_corruption(&backend, &budget, Offset(0)).await, None);
+        assert_eq!(segments.repairer().find_corruption(&backend, &budget, Offset(0)).await, None);
         backend.world().set_descriptors_max(usize::MAX);
         read_all(&backend, &segments, &all, 0, 100_000).await;
         assert_eq!(backend.world().written(), before, "no index was rebuilt");
@@ -134,7 +137,7 @@ fn verification_reports_no_corruption_during_a_descriptor_shortage() {
         faults.disk.exhausted_open = Rate::per_million(700_000).on(&[DIR]);
         backend.world().set_faults(faults);
         let mut found = VerifyResults::default();
-        segments.verify(&backend, &budget(), &mut found).await;
+        segments.repairer().verify(&backend, &budget(), &mut found).await;
         assert_eq!(found.corruptions, []);
         assert!(found.read_bytes > 300_000, "everything was read");
     });
@@ -151,7 +154,7 @@ fn a_failed_directory_fsync_fails_every_partition_of_the_shard() {
         let files = &segments.spec.open_files;
         let deleted = delete_all(&backend, files, Path::new("/data/t/gone"), Path::new("/data/trash")).await;
         assert_eq!(deleted.expect_err("it is not durable").code, Code::LogFailed);
-        let spread = segments.flush(&backend, true, roll(100_000)).await;
+        let spread = segments.writer().flush(&backend, true, roll(100_000)).await;
         assert_eq!(
             spread.expect_err("it is unknown which directory entries are durable").code,
             Code::LogFailed

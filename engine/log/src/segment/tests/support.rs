@@ -189,6 +189,7 @@ pub(super) async fn read_all<B: IoBackend>(
     let mut next = from;
     while next < end.0 {
         let got = segments
+            .reader()
             .read(backend, &budget(), Offset(next), end, bytes_max)
             .await
             .expect("everything is intact");

@@ -28,7 +28,7 @@ fn time_lookup_agrees_with_brute_force() {
             let mut segments = empty();
             let (old, new) = all.split_at(650);
             old.iter().for_each(|batch| segments.push(batch.clone()));
-            segments.flush(&backend, true, roll(segment_bytes)).await.expect("space");
+            segments.writer().flush(&backend, true, roll(segment_bytes)).await.expect("space");
             segments.evict(usize::MAX);
             if restored {
                 segments = Segments::restore(
@@ -41,8 +41,10 @@ fn time_lookup_agrees_with_brute_force() {
             for _ in 0..300 {
                 let timestamp = 999_800 + rng.below(7_600) as i64;
                 let from = rng.below(3) * rng.below(segments.end_offset().0 + 1) / 2;
-                let found =
-                    segments.offset_for_time(&backend, &budget(), Offset(from), UnixMillis(timestamp)).await;
+                let found = segments
+                    .reader()
+                    .offset_for_time(&backend, &budget(), Offset(from), UnixMillis(timestamp))
+                    .await;
                 let expected = all.iter().find(|b| b.last_offset >= from && b.max_timestamp >= timestamp);
                 let expected =
                     expected.map(|b| (Offset(b.base_offset.max(from)), UnixMillis(b.max_timestamp)));
@@ -61,33 +63,39 @@ fn trim_deletes_whole_segments_and_the_rest_stays() {
     run(&world, 1, move |backend| async move {
         let segments = empty();
         all.iter().for_each(|batch| segments.push(batch.clone()));
-        segments.flush(&backend, true, roll(150_000)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(150_000)).await.expect("space");
         segments.evict(usize::MAX);
-        segments.trim(&backend, Offset(30)).await.expect("deletes");
+        segments.retention().trim(&backend, Offset(30)).await.expect("deletes");
         assert_eq!(
             (segments.start_offset(), segments.segments()),
             (Offset(21), 2),
             "offset 30 is in the second"
         );
         read_all(&backend, &segments, &all, 21, 50_000).await;
-        let below = segments.read(&backend, &budget(), Offset(20), Offset(60), 1).await.expect_err("gone");
+        let below =
+            segments.reader().read(&backend, &budget(), Offset(20), Offset(60), 1).await.expect_err("gone");
         assert_eq!(below.code, Code::OffsetOutOfRange);
         assert_eq!(
             backend.list_dir(Path::new(DIR)).await.expect("there").len(),
             3,
             "two of the sealed, one active"
         );
-        segments.trim(&backend, Offset(60)).await.expect("deletes");
+        segments.retention().trim(&backend, Offset(60)).await.expect("deletes");
         assert_eq!(
             (segments.start_offset(), segments.segments(), segments.stored_bytes()),
             (Offset(60), 0, 0)
         );
         assert!(backend.list_dir(Path::new(DIR)).await.expect("there").is_empty());
         segments.push(batch(61, 60, 1, 9_000, 0));
-        segments.flush(&backend, true, roll(150_000)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(150_000)).await.expect("space");
         segments.evict(usize::MAX);
         assert_eq!(
-            segments.read(&backend, &budget(), Offset(60), Offset(61), 1).await.expect("stored").len(),
+            segments
+                .reader()
+                .read(&backend, &budget(), Offset(60), Offset(61), 1)
+                .await
+                .expect("stored")
+                .len(),
             1
         );
     });
@@ -95,12 +103,12 @@ fn trim_deletes_whole_segments_and_the_rest_stays() {
 
 /// Trims below offset 40, reads these batches back from disk, and checks that nothing is corrupt.
 async fn assert_whole_from_40(backend: &MemBackend, segments: &Segments<MemBackend>, batches: &[BatchRef]) {
-    segments.trim(backend, Offset(40)).await.expect("deletes");
-    segments.remove_orphans(backend).await.expect("deletes");
+    segments.retention().trim(backend, Offset(40)).await.expect("deletes");
+    segments.retention().remove_orphans(backend).await.expect("deletes");
     segments.evict(usize::MAX);
     read_all(backend, segments, batches, 40, 50_000).await;
     let mut found = VerifyResults::default();
-    segments.verify(backend, &budget(), &mut found).await;
+    segments.repairer().verify(backend, &budget(), &mut found).await;
     assert_eq!(found.corruptions, []);
 }
 
@@ -111,10 +119,10 @@ fn a_crash_after_trimming_everything_is_harmless() {
     let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         old.into_iter().for_each(|batch| segments.push(batch));
-        segments.flush(&backend, true, roll(150_000)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(150_000)).await.expect("space");
         let state = segments.state().encode();
-        segments.sync(&backend).await.expect("the disk is healthy");
-        segments.trim(&backend, Offset(40)).await.expect("deletes");
+        segments.writer().sync(&backend).await.expect("the disk is healthy");
+        segments.retention().trim(&backend, Offset(40)).await.expect("deletes");
         backend.sync_dir(Path::new(DIR)).await.expect("there");
         state
     });
@@ -125,7 +133,7 @@ fn a_crash_after_trimming_everything_is_harmless() {
         let segments = Segments::restore(spec(), &SegmentsState::decode(state).expect("intact"));
         let new: Vec<BatchRef> = (40..80).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
         new.iter().for_each(|batch| segments.push(batch.clone()));
-        segments.flush(&backend, true, roll(150_000)).await.expect("a new segment");
+        segments.writer().flush(&backend, true, roll(150_000)).await.expect("a new segment");
         assert_whole_from_40(&backend, &segments, &new).await;
     });
 }
@@ -138,11 +146,11 @@ fn batches_after_a_full_trim_do_not_depend_on_the_deleted_segment() {
         let state = run(&world, 1, move |backend| async move {
             let segments = empty();
             old.into_iter().for_each(|batch| segments.push(batch));
-            segments.flush(&backend, true, roll(64 << 20)).await.expect("space");
+            segments.writer().flush(&backend, true, roll(64 << 20)).await.expect("space");
             let state = segments.state().encode();
-            segments.sync(&backend).await.expect("the disk is healthy");
+            segments.writer().sync(&backend).await.expect("the disk is healthy");
             segments.log_start_moved(Offset(40));
-            segments.trim(&backend, Offset(40)).await.expect("deletes");
+            segments.retention().trim(&backend, Offset(40)).await.expect("deletes");
             backend.sync_dir(Path::new(DIR)).await.expect("there");
             state
         });
@@ -156,16 +164,16 @@ fn batches_after_a_full_trim_do_not_depend_on_the_deleted_segment() {
             // This batch fills no block, so it would end up in the tail of the deleted segment.
             let mut new = vec![batch(41, 40, 1, 100, 0)];
             segments.push(new[0].clone());
-            segments.flush(&backend, true, roll(64 << 20)).await.expect("a new segment");
+            segments.writer().flush(&backend, true, roll(64 << 20)).await.expect("a new segment");
             if known_before {
                 let state = segments.state().encode();
-                segments.sync(&backend).await.expect("the disk is healthy");
+                segments.writer().sync(&backend).await.expect("the disk is healthy");
                 segments = Segments::restore(spec(), &SegmentsState::decode(state).expect("intact"));
                 segments.log_start_moved(Offset(40));
             }
             new.extend((41..80).map(|i| batch(i + 1, i, 1, 7_000, 0)));
             new[1..].iter().for_each(|batch| segments.push(batch.clone()));
-            segments.flush(&backend, true, roll(64 << 20)).await.expect("space");
+            segments.writer().flush(&backend, true, roll(64 << 20)).await.expect("space");
             assert_whole_from_40(&backend, &segments, &new).await;
         });
     }
@@ -179,7 +187,7 @@ fn a_large_file_is_truncated_in_steps_before_it_is_deleted() {
         for i in 0..25 {
             segments.push(batch(i + 1, i, 1, 2 << 20, 0));
         }
-        segments.flush(&backend, true, roll(45 << 20)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(45 << 20)).await.expect("space");
         segments.evict(usize::MAX);
         segments.spec.open_files.deletions.update(10 << 20, 1);
         let halfway = async {
@@ -188,10 +196,13 @@ fn a_large_file_is_truncated_in_steps_before_it_is_deleted() {
             assert!((23..=26).contains(&sizes.max().expect("a file is left")));
             // The pauses do not block the partition's flushes and checkpoints.
             let before = backend.now();
-            segments.sync(&backend).await.expect("flushed");
+            segments.writer().sync(&backend).await.expect("flushed");
             assert!(backend.now().since(before).as_millis() < 100);
         };
-        flumen_io::local::join2(segments.trim(&backend, Offset(25)), halfway).await.0.expect("deletes");
+        flumen_io::local::join2(segments.retention().trim(&backend, Offset(25)), halfway)
+            .await
+            .0
+            .expect("deletes");
     });
     assert!(world.files().is_empty());
 }
@@ -204,18 +215,18 @@ fn orphans_are_deleted_and_listed_files_are_kept() {
     run(&world, 1, move |backend| async move {
         let segments = empty();
         all.iter().for_each(|batch| segments.push(batch.clone()));
-        segments.flush(&backend, true, roll(100_000)).await.expect("space");
-        segments.sync(&backend).await.expect("the disk is healthy");
+        segments.writer().flush(&backend, true, roll(100_000)).await.expect("space");
+        segments.writer().sync(&backend).await.expect("the disk is healthy");
         let listed = backend.list_dir(Path::new(DIR)).await.expect("there");
         for name in ["00000000000000099999.log", "00000000000000000000.idx.new", "junk"] {
             backend.open(&Path::new(DIR).join(name), flumen_io::Access::WRITE).await.expect("new");
         }
-        segments.remove_orphans(&backend).await.expect("deletes");
+        segments.retention().remove_orphans(&backend).await.expect("deletes");
         assert_eq!(backend.list_dir(Path::new(DIR)).await.expect("there"), listed);
         segments.evict(usize::MAX);
         read_all(&backend, &segments, &checked, 0, 100_000).await;
         let nothing = Segments::empty(super::support::spec_at("/data/t/none/0"));
-        nothing.remove_orphans(&backend).await.expect("no directory is fine");
+        nothing.retention().remove_orphans(&backend).await.expect("no directory is fine");
     });
 }
 
@@ -224,15 +235,15 @@ fn orphans_that_outlast_a_backfill_are_deleted_after_it() {
     run(&MemWorld::new(), 1, move |backend| async move {
         let segments = empty();
         segments.push(batch(1, 0, 1, 9_000, 0));
-        segments.flush(&backend, true, roll(100_000)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(100_000)).await.expect("space");
         let orphan = Path::new(DIR).join("00000000000000099999.log");
         backend.open(&orphan, flumen_io::Access::WRITE).await.expect("new");
         let is_there = async || backend.list_dir(Path::new(DIR)).await.expect("there").contains(&orphan);
-        segments.begin_staging().await;
-        segments.remove_orphans(&backend).await.expect("postponed");
+        segments.writer().begin_staging().await;
+        segments.retention().remove_orphans(&backend).await.expect("postponed");
         assert!(is_there().await);
-        segments.end_staging();
-        segments.remove_postponed_orphans(&backend).await.expect("deletes");
+        segments.writer().end_staging();
+        segments.retention().remove_postponed_orphans(&backend).await.expect("deletes");
         assert!(!is_there().await);
     });
 }
@@ -244,9 +255,9 @@ fn a_trim_deletes_the_leftover_file_of_records_that_are_not_flushed_again_yet() 
         let crashed = empty();
         let recovered = empty();
         [&crashed, &recovered].into_iter().for_each(|segments| segments.push(batch(1, 0, 1, 9_000, 0)));
-        crashed.flush(&backend, true, roll(100_000)).await.expect("space");
-        recovered.remove_orphans(&backend).await.expect("deletes");
-        recovered.trim(&backend, Offset(1)).await.expect("deletes");
+        crashed.writer().flush(&backend, true, roll(100_000)).await.expect("space");
+        recovered.retention().remove_orphans(&backend).await.expect("deletes");
+        recovered.retention().trim(&backend, Offset(1)).await.expect("deletes");
     });
     assert!(world.files().is_empty());
 }
@@ -261,8 +272,8 @@ fn a_deleted_topic_goes_through_the_trash_and_the_trash_is_emptied_at_boot() {
             for number in 0..2 {
                 let segments = Segments::empty(super::support::spec_at(&format!("/data/t/topic/{number}")));
                 batches(3, 100, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-                segments.flush(&backend, true, roll(100_000)).await.expect("space");
-                segments.sync(&backend).await.expect("the disk is healthy");
+                segments.writer().flush(&backend, true, roll(100_000)).await.expect("space");
+                segments.writer().sync(&backend).await.expect("the disk is healthy");
             }
             backend.sync_dir(Path::new("/")).await.expect("there");
         });
@@ -289,7 +300,7 @@ fn concurrent_deletions_of_a_topic_both_succeed() {
         run(&world, seed, move |backend| async move {
             let segments = Segments::empty(super::support::spec_at("/data/t/topic/0"));
             batches(3, 100, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-            segments.flush(&backend, true, roll(100_000)).await.expect("space");
+            segments.writer().flush(&backend, true, roll(100_000)).await.expect("space");
             let files = files();
             let delete =
                 || delete_all(&backend, &files, Path::new("/data/t/topic"), Path::new("/data/trash"));
@@ -314,9 +325,9 @@ fn a_directory_that_a_killed_process_left_without_a_sync_is_made_durable() {
         let state = run(&world, 2, move |backend| async move {
             let segments = empty();
             pushed.into_iter().for_each(|batch| segments.push(batch));
-            segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
+            segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("space");
             let state = segments.state().encode();
-            segments.sync(&backend).await.expect("the disk is healthy");
+            segments.writer().sync(&backend).await.expect("the disk is healthy");
             state
         });
         world.crash(seed);
@@ -339,12 +350,12 @@ fn a_partition_does_not_rely_on_another_to_fsync_their_shared_directory() {
             // The first partition creates `t` but never syncs it.
             let first = Segments::empty(super::support::spec_at("/data/t/other/0"));
             pushed.iter().for_each(|batch| first.push(batch.clone()));
-            first.flush(&backend, true, roll(1 << 20)).await.expect("space");
+            first.writer().flush(&backend, true, roll(1 << 20)).await.expect("space");
             let second = empty();
             pushed.into_iter().for_each(|batch| second.push(batch));
-            second.flush(&backend, true, roll(1 << 20)).await.expect("space");
+            second.writer().flush(&backend, true, roll(1 << 20)).await.expect("space");
             let state = second.state().encode();
-            second.sync(&backend).await.expect("the disk is healthy");
+            second.writer().sync(&backend).await.expect("the disk is healthy");
             state
         });
         world.crash(seed);
@@ -364,7 +375,7 @@ fn a_retired_partition_writes_nothing_any_more() {
         let spreading = {
             let backend = backend.clone();
             let segments = segments.clone();
-            backend.clone().spawn(async move { segments.flush(&backend, true, roll(1 << 20)).await })
+            backend.clone().spawn(async move { segments.writer().flush(&backend, true, roll(1 << 20)).await })
         };
         backend.sleep(std::time::Duration::from_micros(50)).await;
         segments.retire().await;
@@ -372,9 +383,12 @@ fn a_retired_partition_writes_nothing_any_more() {
             .await
             .expect("deletes");
         segments.push(batch(1_000, 1_000, 1, 100_000, 0));
-        assert_eq!(segments.flush(&backend, true, roll(1 << 20)).await.expect("nothing to do").bytes, 0);
-        segments.sync(&backend).await.expect("nothing to do");
-        segments.trim(&backend, Offset(1_001)).await.expect("nothing to do");
+        assert_eq!(
+            segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("nothing to do").bytes,
+            0
+        );
+        segments.writer().sync(&backend).await.expect("nothing to do");
+        segments.retention().trim(&backend, Offset(1_001)).await.expect("nothing to do");
         drop(spreading.await);
     });
     assert!(world.files().is_empty());
@@ -401,7 +415,7 @@ fn readers_flusher_and_trimmer_run_concurrently() {
                     for _ in 0..150 {
                         let end = segments.end_offset();
                         let from = log_start.get() + rng.below(end.0 - log_start.get() + 1);
-                        match segments.read(&backend, &budget(), Offset(from), end, 150_000).await {
+                        match segments.reader().read(&backend, &budget(), Offset(from), end, 150_000).await {
                             Ok(got) => check_read(&all, from, end.0, 150_000, &got),
                             Err(error) => {
                                 assert_eq!(error.code, Code::OffsetOutOfRange, "{error}");
@@ -417,12 +431,12 @@ fn readers_flusher_and_trimmer_run_concurrently() {
             for (i, batch) in all.iter().enumerate() {
                 segments.push(batch.clone());
                 if i % 20 == 0 {
-                    segments.flush(&backend, i % 40 == 0, roll(200_000)).await.expect("space");
+                    segments.writer().flush(&backend, i % 40 == 0, roll(200_000)).await.expect("space");
                     segments.evict(100_000);
                 }
                 if i % 150 == 149 {
                     log_start.set(batch.base_offset / 2);
-                    segments.trim(&backend, Offset(log_start.get())).await.expect("deletes");
+                    segments.retention().trim(&backend, Offset(log_start.get())).await.expect("deletes");
                 }
             }
             for task in tasks {
@@ -450,7 +464,7 @@ fn a_state_taken_right_after_a_forced_flush_has_less_than_a_block_inline() {
             })
         };
         for _ in 0..10 {
-            segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
+            segments.writer().flush(&backend, true, roll(1 << 20)).await.expect("space");
             assert!(segments.unflushed_bytes() < 4096, "right after the flush");
             assert_eq!(segments.state().covered_index(), segments.covered().0);
             backend.sleep(std::time::Duration::from_micros(300)).await;
@@ -465,7 +479,7 @@ fn readers_never_have_more_in_flight_than_the_budget() {
     run(&world, 1, |backend| async move {
         let segments = Rc::new(empty());
         (0..200).for_each(|i| segments.push(batch(i + 1, i, 1, 20_000, 0)));
-        segments.flush(&backend, true, roll(64 << 20)).await.expect("space");
+        segments.writer().flush(&backend, true, roll(64 << 20)).await.expect("space");
         segments.evict(usize::MAX);
         let small = ReadBudget::new(64 * 1024, 64 * 1024);
         let large = ReadBudget::new(1 << 20, 128 * 1024);
@@ -479,7 +493,11 @@ fn readers_never_have_more_in_flight_than_the_budget() {
                 let budget = budget.clone();
                 tasks.push(Box::pin(backend.clone().spawn(async move {
                     let from = Offset(reader * 20);
-                    segments.read(&backend, &budget, from, Offset(200), 400_000).await.expect("intact")
+                    segments
+                        .reader()
+                        .read(&backend, &budget, from, Offset(200), 400_000)
+                        .await
+                        .expect("intact")
                 })));
             }
             for task in tasks {
@@ -500,12 +518,15 @@ fn a_sequential_consumer_reads_each_byte_once_and_into_one_buffer() {
             let budget = ReadBudget::new(4 << 20, 2 << 20);
             let all: Vec<_> = (0..count).map(|i| batch(i + 1, i, 1, value_bytes, 0)).collect();
             all.iter().for_each(|batch| segments.push(batch.clone()));
-            segments.flush(&backend, true, roll(64 << 20)).await.expect("space");
+            segments.writer().flush(&backend, true, roll(64 << 20)).await.expect("space");
             segments.evict(usize::MAX);
             let mut from = Offset(0);
             while from.0 < count {
-                let runs =
-                    segments.read(&backend, &budget, from, Offset(count), 1 << 20).await.expect("intact");
+                let runs = segments
+                    .reader()
+                    .read(&backend, &budget, from, Offset(count), 1 << 20)
+                    .await
+                    .expect("intact");
                 check_read(&all, from.0, count, 1 << 20, &runs);
                 assert!(runs.len() <= 3, "the previous read's remainder, the buffer, and the tail");
                 from = flumen_model::batch::Batches::new(runs.last().unwrap()).last().unwrap().next_offset();

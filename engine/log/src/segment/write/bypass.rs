@@ -22,7 +22,7 @@ use std::slice::Chunks;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// Batches that have their locations, to be written with [`Segments::write_bypass`].
+/// Batches that have their locations, to be written with [`BypassWriter::write_bypass`].
 pub(crate) struct BypassWrite<B: IoBackend> {
     file: B::File,
     blocks: Range<u64>,
@@ -43,38 +43,62 @@ fn block_of(position: u64) -> u64 {
     position - position % BLOCK
 }
 
+/// Writes large batches to the active segment before they are committed, and tracks the references to them.
+pub struct BypassWriter<'a, B: IoBackend> {
+    segments: &'a Segments<B>,
+}
+
+impl<B: IoBackend> Copy for BypassWriter<'_, B> {}
+
+impl<B: IoBackend> Clone for BypassWriter<'_, B> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
 impl<B: IoBackend> Segments<B> {
+    /// The journal bypass of this partition.
+    pub fn bypass(&self) -> BypassWriter<'_, B> {
+        BypassWriter { segments: self }
+    }
+}
+
+impl<B: IoBackend> BypassWriter<'_, B> {
     /// Handles the replacement of the log from `index` on. If that replaces batches in the active segment's
     /// file, the segment is closed.
-    pub(crate) fn replace_from(&self, index: u64) {
-        let inner = &mut *self.inner_mut();
+    pub(crate) fn replace_from(self, index: u64) {
+        let inner = &mut *self.segments.inner_mut();
         let active = inner.active.as_ref().map(|active| active.base_offset);
         if inner.bypass.replace_from(index, active) {
-            inner.closed = active;
+            inner.writer.closed = active;
         }
     }
 
-    /// Whether all new batches, including small ones, must be passed to [`Segments::track_uncommitted`].
-    pub(crate) fn is_tracking_uncommitted(&self) -> bool {
-        !self.inner().bypass.uncommitted.is_empty()
+    /// Whether all new batches, including small ones, must be passed to [`BypassWriter::track_uncommitted`].
+    pub(crate) fn is_tracking_uncommitted(self) -> bool {
+        !self.segments.inner().bypass.uncommitted.is_empty()
     }
 
     /// Records uncommitted batches, in log order.
-    pub(crate) fn track_uncommitted(&self, batches: impl Iterator<Item = BatchRef>) {
-        let ahead = &mut self.inner_mut().bypass;
+    pub(crate) fn track_uncommitted(self, batches: impl Iterator<Item = BatchRef>) {
+        let ahead = &mut self.segments.inner_mut().bypass;
         batches.for_each(|batch| ahead.track_uncommitted(batch));
     }
 
     /// Plans a bypass write for the tracked batches from `from_index` on that have at least `bytes_min`
     /// bytes. `None` if their locations cannot be determined yet.
-    pub(crate) fn plan_bypass(&self, from_index: u64, bytes_min: usize) -> Option<BypassWrite<B>> {
-        let inner = &mut *self.inner_mut();
+    pub(crate) fn plan_bypass(self, from_index: u64, bytes_min: usize) -> Option<BypassWrite<B>> {
+        let inner = &mut *self.segments.inner_mut();
         inner.bypass.is_wanted = true;
-        let active = inner.active.clone().filter(|active| inner.closed != Some(active.base_offset))?;
-        let file = self.spec.open_files.get(self.owner, self.id(active.base_offset), FileKind::Durable)?;
+        let active = inner.active.clone().filter(|active| inner.writer.closed != Some(active.base_offset))?;
+        let file = self.segments.spec.open_files.get(
+            self.segments.owner,
+            self.segments.id(active.base_offset),
+            FileKind::Durable,
+        )?;
         let referenced = inner.planned_references(&active, from_index, bytes_min)?;
         let blocks = referenced.first()?.written.start..referenced.last()?.written.end;
-        if inner.retired || blocks.end > inner.allocated? {
+        if inner.writer.retired || blocks.end > inner.writer.allocated? {
             return None;
         }
         let batches = inner.cache.pending().chain(&inner.bypass.uncommitted).map(|batch| batch.bytes.clone());
@@ -92,13 +116,13 @@ impl<B: IoBackend> Segments<B> {
     /// # Errors
     /// [`Code::DiskFull`]: the batches must not be referenced, and the segment flusher will write them later.
     /// Any other error is a device failure.
-    pub(crate) async fn write_bypass(&self, backend: &B, mut bypass_write: BypassWrite<B>) -> Result<Bytes> {
+    pub(crate) async fn write_bypass(self, backend: &B, mut bypass_write: BypassWrite<B>) -> Result<Bytes> {
         let mut buf = backend.buf_unzeroed(bypass_write.bytes() + BLOCK_BYTES);
         buf.truncate(bypass_write.bytes());
         bypass_write.stream.fill(buf.bytes_mut());
         let file = &bypass_write.file;
         let position = bypass_write.blocks.start;
-        let path = || self.path(bypass_write.locations[0].1.segment, FileKind::Log);
+        let path = || self.segments.path(bypass_write.locations[0].1.segment, FileKind::Log);
         let (written, buf) = match bypass_write.slice_bytes {
             None => file.write_at(buf, position, Durability::Durable).await,
             Some(bytes) => (self.write_slices(backend, file, position, buf.bytes().chunks(bytes)).await, buf),
@@ -107,13 +131,13 @@ impl<B: IoBackend> Segments<B> {
         if written.is_ok() && bypass_write.slice_bytes.is_some() {
             written = file.sync_data().await.map_err(|error| sync_failed(&path(), &error));
         }
-        let inner = &mut *self.inner_mut();
+        let inner = &mut *self.segments.inner_mut();
         if let Err(error) = &written {
             bypass_write.locations.iter().for_each(|(_, location)| inner.bypass.withdraw(*location));
-            inner.failed |= error.code != Code::DiskFull;
+            inner.writer.failed |= error.code != Code::DiskFull;
         }
         inner.bypass.writing -= 1;
-        self.bypass_done.notify_all();
+        self.segments.bypass_done.notify_all();
         written?;
         let BypassWrite { locations, mut stream, .. } = bypass_write;
         let (first, last) = (locations[0].1, locations[locations.len() - 1].1);
@@ -123,14 +147,14 @@ impl<B: IoBackend> Segments<B> {
     }
 
     async fn write_slices(
-        &self,
+        self,
         backend: &B,
         file: &B::File,
         mut position: u64,
         slices: Chunks<'_, u8>,
     ) -> io::Result<()> {
         for slice in slices {
-            let _turn = self.spec.open_files.scheduler.turn_now(slice.len());
+            let _turn = self.segments.spec.open_files.scheduler.turn_now(slice.len());
             let mut buf = backend.buf_unzeroed(slice.len());
             buf.bytes_mut().copy_from_slice(slice);
             file.write_at(buf, position, Durability::Volatile).await.0?;
@@ -140,50 +164,50 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Waits until no bypass write is in flight. The caller ensures that no new one starts.
-    pub(in crate::segment) async fn wait_for_bypass_writes(&self) {
-        while self.inner().bypass.writing > 0 {
-            self.bypass_done.notified().await;
+    pub(in crate::segment) async fn wait_for_bypass_writes(self) {
+        while self.segments.inner().bypass.writing > 0 {
+            self.segments.bypass_done.notified().await;
         }
     }
 
     /// Opens the active segment's existing file for bypass writes. The caller holds the write lock.
-    pub(in crate::segment) async fn open_for_bypass(&self, backend: &B, base_offset: u64) -> Result<()> {
-        let files = &self.spec.open_files;
-        if files.get(self.owner, self.id(base_offset), FileKind::Durable).is_some() {
+    pub(in crate::segment) async fn open_for_bypass(self, backend: &B, base_offset: u64) -> Result<()> {
+        let files = &self.segments.spec.open_files;
+        if files.get(self.segments.owner, self.segments.id(base_offset), FileKind::Durable).is_some() {
             return Ok(());
         }
-        if !self.inner().dirty_dirs.is_empty() {
-            self.sync_dirty(backend).await?;
+        if !self.segments.inner().writer.dirty_dirs.is_empty() {
+            self.segments.writer().sync_dirty(backend).await?;
         }
-        let path = self.path(base_offset, FileKind::Durable);
+        let path = self.segments.path(base_offset, FileKind::Durable);
         // If this fails, the batches go through the journal.
         if let Ok(file) = backend.open(&path, Access { create: false, ..Access::DURABLE }).await {
-            files.put(self.owner, self.id(base_offset), FileKind::Durable, file);
+            files.put(self.segments.owner, self.segments.id(base_offset), FileKind::Durable, file);
         }
         Ok(())
     }
 
     /// The total size of the batches that the journal references.
-    pub(crate) fn referenced_bytes(&self) -> u64 {
-        self.inner().bypass.bytes()
+    pub(crate) fn referenced_bytes(self) -> u64 {
+        self.segments.inner().bypass.bytes()
     }
 
     /// The index that a checkpoint must cover to end all current references.
-    pub fn last_referenced(&self) -> Option<u64> {
-        self.inner().bypass.last_into(|_| true)
+    pub fn last_referenced(self) -> Option<u64> {
+        self.segments.inner().bypass.last_into(|_| true)
     }
 
     /// Drops the references that a durable checkpoint at `index` covers.
-    pub(crate) fn checkpointed(&self, index: u64) {
-        self.inner_mut().bypass.checkpointed(index);
+    pub(crate) fn checkpointed(self, index: u64) {
+        self.segments.inner_mut().bypass.checkpointed(index);
     }
 
     /// Registers a reference that recovery found. Must be called before any flush.
-    pub(crate) fn restore_reference(&self, index: u64, term: u32, location: BatchLocation) {
+    pub(crate) fn restore_reference(self, index: u64, term: u32, location: BatchLocation) {
         // The shared blocks at its ends may have been rewritten since, and torn.
         let referenced =
             ReferencedBatch { index, term: Some(term), location, written: location.referenced() };
-        self.inner_mut().bypass.add_reference(referenced);
+        self.segments.inner_mut().bypass.add_reference(referenced);
     }
 
     /// Reads the batch of a reference whose first offset is `from`. The inner error means that it is missing
@@ -192,14 +216,14 @@ impl<B: IoBackend> Segments<B> {
     /// # Errors
     /// The file exists but cannot be opened, and may be intact.
     pub(crate) async fn read_back(
-        &self,
+        self,
         backend: &B,
         reference: &Reference,
         from: Offset,
     ) -> Result<std::result::Result<Bytes, SegmentCorruption>> {
-        let path = self.path(reference.location.segment, FileKind::Log);
+        let path = self.segments.path(reference.location.segment, FileKind::Log);
         let blocks = reference.location.referenced();
-        let files = &self.spec.open_files;
+        let files = &self.segments.spec.open_files;
         let bytes = reference.location.referenced_bytes() as usize;
         let read = match files.with_descriptor(backend, || backend.open(&path, Access::READ)).await {
             Ok(file) => {
@@ -209,7 +233,7 @@ impl<B: IoBackend> Segments<B> {
             Err(error) => {
                 let message =
                     format!("failed to open {}: {error}; the node's user must own it", path.display());
-                return Err(self.label().annotate(Error::new(Code::ReadFailed, message)));
+                return Err(self.segments.label().annotate(Error::new(Code::ReadFailed, message)));
             }
         };
         let what = match read.map(|blocks| reference.batch(&blocks)) {
@@ -236,7 +260,7 @@ impl Inner {
         from_index: u64,
         bytes_min: usize,
     ) -> Option<Vec<ReferencedBatch>> {
-        let roll = self.roll?;
+        let roll = self.writer.roll?;
         let mut grown = active.clone();
         let mut next_offset = active.end_offset();
         let mut referenced = Vec::new();

@@ -4,7 +4,6 @@
 
 use crate::reference::BatchLocation;
 use crate::segment::BatchRef;
-use crate::segment::retention::trim::Trimmed;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
@@ -27,15 +26,13 @@ pub(in crate::segment) struct BypassState {
     referenced: BTreeMap<(u64, u64), ReferencedBatch>,
     bytes: u64,
     /// The uncommitted batches since a large write arrived. They determine the location of the next batch.
-    pub(in crate::segment) uncommitted: VecDeque<BatchRef>,
+    pub(super) uncommitted: VecDeque<BatchRef>,
     /// An upper bound on the Raft indexes in this structure.
     last_index: u64,
     /// The number of bypass writes in flight.
-    pub(in crate::segment) writing: usize,
+    pub(super) writing: u32,
     /// A write large enough for the bypass arrived since the segment flusher last checked.
-    pub(in crate::segment) is_wanted: bool,
-    /// The trimmed segments whose deletion is deferred, because they are still referenced.
-    pub(in crate::segment) deferred_deletes: Vec<Trimmed>,
+    pub(super) is_wanted: bool,
 }
 
 impl BypassState {

@@ -1,12 +1,13 @@
 //! The segment flush: writes pending batches to the active segment's file as whole blocks, and seals full
 //! segments. It works in steps of complete batches, and the state is consistent after each step. A written
-//! block is never rewritten, and nothing is durable before [`Segments::sync`].
+//! block is never rewritten, and nothing is durable before [`Writer::sync`].
 
 use crate::RollLimits;
 use crate::partition_label::partition_event;
 use crate::segment::files::{FileKind, write_failed};
 use crate::segment::format::active::{ActiveSegment, IndexWrite};
-use crate::segment::segments::{BatchRef, Inner, Segments};
+use crate::segment::segments::{BatchRef, Inner};
+use crate::segment::write::Writer;
 use crate::segment::write::batch_stream::BatchStream;
 use flumen_io::local::join2;
 use flumen_io::{Access, Buf, Durability, File, IoBackend};
@@ -56,26 +57,26 @@ enum OpenOutcome<F> {
     Broken(String),
 }
 
-impl<B: IoBackend> Segments<B> {
+impl<B: IoBackend> Writer<'_, B> {
     /// Writes the pending batches as whole blocks. Without `force`, it does nothing until at least a chunk is
     /// pending. It waits for the write lock and for file descriptors. With `force`, batches that are pushed
     /// meanwhile are flushed too, up to a bound.
     ///
     /// An error loses no data. `DiskFull` can be retried; any other error is a device failure.
-    pub async fn flush(&self, backend: &B, force: bool, roll: RollLimits) -> Result<FlushStats> {
-        if !force && self.unflushed_bytes() < CHUNK_BYTES as u64 {
+    pub async fn flush(self, backend: &B, force: bool, roll: RollLimits) -> Result<FlushStats> {
+        if !force && self.segments.unflushed_bytes() < CHUNK_BYTES as u64 {
             return Ok(FlushStats::default());
         }
-        let _write_lock = self.write_lock.acquire(1).await;
-        self.check_failed()?;
+        let _write_lock = self.segments.write_lock.acquire(1).await;
+        self.segments.check_failed()?;
         let mut done = FlushStats::default();
-        if self.inner().retired {
+        if self.segments.inner().writer.retired {
             return Ok(done);
         }
-        self.inner_mut().roll = Some(roll);
-        self.spec.open_files.recycled.written_at.set(backend.now());
-        let mut left =
-            self.inner().cache.pending_bytes() + if force { WRITE_GROUP_BYTES_MAX as u64 } else { 0 };
+        self.segments.inner_mut().writer.roll = Some(roll);
+        self.segments.spec.open_files.recycled.written_at.set(backend.now());
+        let mut left = self.segments.inner().cache.pending_bytes()
+            + if force { WRITE_GROUP_BYTES_MAX as u64 } else { 0 };
         let mut ahead = None;
         while left > 0 {
             match ahead.take().or_else(|| self.plan(backend, roll)) {
@@ -91,15 +92,17 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Plans the next step: append pending batches to the active segment, or seal it.
-    fn plan(&self, backend: &B, roll: RollLimits) -> Option<Plan<B::Buf>> {
-        let inner = self.inner();
+    fn plan(self, backend: &B, roll: RollLimits) -> Option<Plan<B::Buf>> {
+        let inner = self.segments.inner();
         let first = inner.cache.pending().next()?;
         let next = match &inner.active {
-            Some(active) if !inner.takes(active, first, roll) || inner.closed == Some(active.base_offset) => {
+            Some(active)
+                if !inner.takes(active, first, roll) || inner.writer.closed == Some(active.base_offset) =>
+            {
                 return Some(Plan::Seal(active.clone()));
             }
             Some(active) => ActiveSegment::clone(active),
-            None => ActiveSegment::begin(self.spec.seed, first),
+            None => ActiveSegment::begin(self.segments.spec.seed, first),
         };
         drop(inner);
         self.step(backend, next, 0, roll).map(Plan::Append)
@@ -108,16 +111,17 @@ impl<B: IoBackend> Segments<B> {
     /// Places one step's worth of the pending batches after the first `skip`, and builds their blocks. `None`
     /// if there are no such batches, or the segment is full.
     fn step(
-        &self,
+        self,
         backend: &B,
         mut next: ActiveSegment,
         skip: usize,
         roll: RollLimits,
     ) -> Option<Box<Step<B::Buf>>> {
-        let inner = self.inner();
+        let inner = self.segments.inner();
         let mut stream: BatchStream = [next.tail.clone()].into_iter().collect();
         // Somewhat more than the limit, so that the flush of that many bytes is one write.
-        let bytes_max = self.spec.open_files.scheduler.limit(backend.now()).min(STEP_BYTES) + CHUNK_BYTES;
+        let bytes_max =
+            self.segments.spec.open_files.scheduler.limit(backend.now()).min(STEP_BYTES) + CHUNK_BYTES;
         let mut batches = 0;
         let mut bytes = 0;
         let mut written = Vec::new();
@@ -128,8 +132,8 @@ impl<B: IoBackend> Segments<B> {
             }
             written.extend(inner.bypass.written(batch, next.next_location(batch)));
             next.place(batch);
-            batches = batches + 1;
-            bytes = bytes + batch.bytes.len();
+            batches += 1;
+            bytes += batch.bytes.len();
             stream.push(batch.bytes.clone());
         }
         if bytes == 0 {
@@ -148,7 +152,7 @@ impl<B: IoBackend> Segments<B> {
             stream.consume(skipped.end - skipped.start, |_| {});
             at = skipped.end;
         }
-        next.take(self.spec.seed, inner.cache.pending().skip(skip).take(batches));
+        next.take(self.segments.spec.seed, inner.cache.pending().skip(skip).take(batches));
         next.take_tail(stream.rest());
         Some(Box::new(Step { next, batches, bytes: bytes as u64, position, blocks }))
     }
@@ -156,7 +160,7 @@ impl<B: IoBackend> Segments<B> {
     /// Writes a step. If the flush has bytes `left`, and another full step is pending, it builds that one
     /// during the write and returns it.
     async fn append(
-        &self,
+        self,
         backend: &B,
         step: Step<B::Buf>,
         roll: RollLimits,
@@ -165,57 +169,66 @@ impl<B: IoBackend> Segments<B> {
     ) -> Result<Option<Plan<B::Buf>>> {
         let Step { mut next, batches, bytes, position, blocks } = step;
         if next.flushed_bytes == position {
+            // The batches do not complete a block, so they stay in the tail, in memory.
             self.publish(next, batches);
             return Ok(None);
         }
         let base_offset = next.base_offset;
-        self.inner_mut().may_have_next_files = true;
-        let file = match self.writer(backend, base_offset, position).await? {
+        self.segments.inner_mut().writer.may_have_next_files = true;
+        let file = match self.open_active(backend, base_offset, position).await? {
             OpenOutcome::Open(file) => file,
             OpenOutcome::Broken(what) => {
                 return self.seal_corrupt_active(backend, &what, done).await.map(|()| None);
             }
         };
         self.allocate(backend, &file, base_offset, next.flushed_bytes, roll.segment_bytes).await?;
-        if std::mem::take(&mut self.inner_mut().bypass.is_wanted) {
+        if std::mem::take(&mut self.segments.inner_mut().bypass.is_wanted) {
             self.prepare_for_bypass(backend, &file, &next, roll).await?;
         }
         // The index is written first, so that no data block is written in vain if the index does not fit on
         // the disk.
-        if let Some(write) = next.take_index_blocks(self.spec.seed) {
+        if let Some(write) = next.take_index_blocks(self.segments.spec.seed) {
             done.bytes += write.blocks.len() as u64;
             if let OpenOutcome::Broken(what) = self.write_index(backend, base_offset, write).await? {
                 return self.seal_corrupt_active(backend, &what, done).await.map(|()| None);
             }
         }
         done.bytes += blocks.iter().map(|(_, buf)| buf.bytes().len() as u64).sum::<u64>();
-        let write = async {
-            for (at, buf) in blocks {
-                match self.chunk_pause().is_zero() {
-                    true => self.write(&file, buf, at, base_offset, FileKind::Log).await?,
-                    false => {
-                        Box::pin(self.write_slowly(backend, &file, buf.bytes(), at, base_offset)).await?
-                    }
-                }
-            }
-            Ok(())
-        };
+        let write = self.write_blocks(backend, &file, base_offset, blocks);
         let ahead = async {
             // Let the write reach the device first.
             backend.yield_now().await;
-            let is_enough = left > 0 && self.inner().cache.pending_bytes() >= bytes + STEP_BYTES as u64;
+            let is_enough =
+                left > 0 && self.segments.inner().cache.pending_bytes() >= bytes + STEP_BYTES as u64;
             if is_enough { self.step(backend, next.clone(), batches, roll) } else { None }
         };
-        let (written, ahead): (Result<()>, _) = join2(write, ahead).await;
+        let (written, ahead) = join2(write, ahead).await;
         written?;
         self.publish(next, batches);
         Ok(ahead.map(Plan::Append))
     }
 
+    /// Writes the data blocks of a step, each run at its position.
+    async fn write_blocks(
+        self,
+        backend: &B,
+        file: &B::File,
+        base_offset: u64,
+        blocks: Vec<(u64, B::Buf)>,
+    ) -> Result<()> {
+        for (at, buf) in blocks {
+            match self.chunk_pause().is_zero() {
+                true => self.write(file, buf, at, base_offset, FileKind::Log).await?,
+                false => Box::pin(self.write_slowly(backend, file, buf.bytes(), at, base_offset)).await?,
+            }
+        }
+        Ok(())
+    }
+
     /// Writes blocks one chunk at a time. On a device with a volatile cache, the next durable append waits
     /// until all that was written before it is flushed.
     async fn write_slowly(
-        &self,
+        self,
         backend: &B,
         file: &B::File,
         blocks: &[u8],
@@ -237,34 +250,36 @@ impl<B: IoBackend> Segments<B> {
     /// Preallocates space after the end of the active segment, about as much as the partition holds and is
     /// about to receive, and opens the file for bypass writes.
     async fn prepare_for_bypass(
-        &self,
+        self,
         backend: &B,
         file: &B::File,
         active: &ActiveSegment,
         roll: RollLimits,
     ) -> Result<()> {
-        let open: u64 = self.inner().bypass.uncommitted.iter().map(|batch| batch.bytes.len() as u64).sum();
-        let lead = (self.stored_bytes() + 2 * open).min(ALLOCATE_BYTES_MAX);
+        let open: u64 =
+            self.segments.inner().bypass.uncommitted.iter().map(|batch| batch.bytes.len() as u64).sum();
+        let lead = (self.segments.stored_bytes() + 2 * open).min(ALLOCATE_BYTES_MAX);
         let end = (active.flushed_bytes + lead).min(roll.segment_bytes).next_multiple_of(CHUNK_BYTES as u64);
         match self.allocate(backend, file, active.base_offset, end, roll.segment_bytes).await {
             Err(error) if error.code != Code::DiskFull => Err(error),
-            _ => self.open_for_bypass(backend, active.base_offset).await,
+            _ => self.segments.bypass().open_for_bypass(backend, active.base_offset).await,
         }
     }
 
-    fn publish(&self, next: ActiveSegment, batches: usize) {
-        let inner = &mut *self.inner_mut();
+    fn publish(self, next: ActiveSegment, batches: usize) {
+        let inner = &mut *self.segments.inner_mut();
         inner.active = Some(Rc::new(next));
         inner.cache.placed(batches);
     }
 
     /// Seals an active segment whose file does not match the checkpoint, so that new records are unaffected.
     /// Reads of its corrupt part fail, and `flumen check` reports it.
-    async fn seal_corrupt_active(&self, backend: &B, what: &str, done: &mut FlushStats) -> Result<()> {
-        let active = self.inner().active.clone().expect("only a segment with blocks on disk can be corrupt");
+    async fn seal_corrupt_active(self, backend: &B, what: &str, done: &mut FlushStats) -> Result<()> {
+        let active =
+            self.segments.inner().active.clone().expect("only a segment with blocks on disk can be corrupt");
         partition_event!(
             error,
-            self.label(),
+            self.segments.label(),
             what,
             "the active segment is corrupt; new records go to a new segment"
         );
@@ -272,8 +287,8 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Seals the active segment before it is full. The caller holds the write lock.
-    pub(in crate::segment) async fn seal_active(&self, backend: &B) -> Result<()> {
-        let active = self.inner().active.clone();
+    pub(in crate::segment) async fn seal_active(self, backend: &B) -> Result<()> {
+        let active = self.segments.inner().active.clone();
         match active {
             Some(active) => self.seal(backend, active, &mut FlushStats::default()).await,
             None => Ok(()),
@@ -281,17 +296,21 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Seals the active segment.
-    async fn seal(&self, backend: &B, active: Rc<ActiveSegment>, done: &mut FlushStats) -> Result<()> {
+    async fn seal(self, backend: &B, active: Rc<ActiveSegment>, done: &mut FlushStats) -> Result<()> {
         let base_offset = active.base_offset;
         // A bypass write may share its first block with the end of the segment.
-        self.inner_mut().closed = Some(base_offset);
-        self.wait_for_bypass_writes().await;
-        self.spec.open_files.close(self.owner, self.id(base_offset), FileKind::Durable);
-        let seal = ActiveSegment::clone(&active).seal(self.spec.seed);
-        let file = match self.writer(backend, base_offset, active.flushed_bytes).await? {
+        self.segments.inner_mut().writer.closed = Some(base_offset);
+        self.segments.bypass().wait_for_bypass_writes().await;
+        self.segments.spec.open_files.close(
+            self.segments.owner,
+            self.segments.id(base_offset),
+            FileKind::Durable,
+        );
+        let seal = ActiveSegment::clone(&active).seal(self.segments.spec.seed);
+        let file = match self.open_active(backend, base_offset, active.flushed_bytes).await? {
             OpenOutcome::Open(file) => file,
             OpenOutcome::Broken(_) => {
-                self.inner_mut().allocated = Some(active.flushed_bytes);
+                self.segments.inner_mut().writer.allocated = Some(active.flushed_bytes);
                 self.create(backend, base_offset, FileKind::Log).await?
             }
         };
@@ -299,8 +318,29 @@ impl<B: IoBackend> Segments<B> {
             self.allocate(backend, &file, base_offset, seal.segment.file_bytes(), 0).await?;
         }
         done.bytes += seal.index.blocks.len() as u64;
-        let index_end = seal.index.position + seal.index.blocks.len() as u64;
-        match self.write_index(backend, base_offset, seal.index).await? {
+        self.finish_index(backend, base_offset, seal.index).await?;
+        if let Some(block) = seal.block {
+            let mut buf = backend.buf_unzeroed(block.len());
+            buf.bytes_mut().copy_from_slice(&block);
+            self.write(&file, buf, seal.position, base_offset, FileKind::Log).await?;
+            done.bytes += block.len() as u64;
+        }
+        // Recovery reads the blocks that the journal references, even those after the last batch.
+        let kept = self.segments.inner().bypass.kept_bytes(base_offset).unwrap_or(0);
+        self.truncate(backend, &file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept))
+            .await?;
+        done.sealed += 1;
+        let inner = &mut *self.segments.inner_mut();
+        inner.sealed.push(seal.segment);
+        inner.active = None;
+        inner.writer.allocated = None;
+        Ok(())
+    }
+
+    /// Writes the last blocks of an index, and cuts off what a crash may have left after them.
+    async fn finish_index(self, backend: &B, base_offset: u64, write: IndexWrite) -> Result<()> {
+        let index_end = write.position + write.blocks.len() as u64;
+        match self.write_index(backend, base_offset, write).await? {
             OpenOutcome::Open(index) => {
                 self.truncate(backend, &index, base_offset, FileKind::Index, index_end).await?
             }
@@ -308,37 +348,27 @@ impl<B: IoBackend> Segments<B> {
             OpenOutcome::Broken(what) => {
                 partition_event!(
                     error,
-                    self.label(),
+                    self.segments.label(),
                     what,
                     "a segment index is missing; it will be rebuilt from the batches"
                 )
             }
         }
-        if let Some(block) = seal.block {
-            let mut buf = backend.buf_unzeroed(block.len());
-            buf.bytes_mut().copy_from_slice(&block);
-            self.write(&file, buf, seal.position, base_offset, FileKind::Log).await?;
-            done.bytes += block.len() as u64;
-        }
-        let kept = self.inner().bypass.kept_bytes(base_offset).unwrap_or(0);
-        self.truncate(backend, &file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept))
-            .await?;
-        done.sealed += 1;
-        let inner = &mut *self.inner_mut();
-        inner.sealed.push(seal.segment);
-        inner.active = None;
-        inner.allocated = None;
         Ok(())
     }
 
     /// Opens the active segment's file, which must hold at least `flushed_bytes`.
-    async fn writer(
-        &self,
+    async fn open_active(
+        self,
         backend: &B,
         base_offset: u64,
         flushed_bytes: u64,
     ) -> Result<OpenOutcome<B::File>> {
-        let file = match self.spec.open_files.get(self.owner, self.id(base_offset), FileKind::Log) {
+        let file = match self.segments.spec.open_files.get(
+            self.segments.owner,
+            self.segments.id(base_offset),
+            FileKind::Log,
+        ) {
             Some(file) => file,
             None if flushed_bytes == 0 => self.create(backend, base_offset, FileKind::Log).await?,
             None => match self.open_existing(backend, base_offset, FileKind::Log).await? {
@@ -346,8 +376,8 @@ impl<B: IoBackend> Segments<B> {
                 broken => return Ok(broken),
             },
         };
-        if self.inner().allocated.is_none() {
-            let path = self.path(base_offset, FileKind::Log);
+        if self.segments.inner().writer.allocated.is_none() {
+            let path = self.segments.path(base_offset, FileKind::Log);
             let size = file.size().map_err(|error| write_failed(&path, "read the size of", &error))?;
             if size < flushed_bytes {
                 return Ok(OpenOutcome::Broken(format!(
@@ -355,21 +385,26 @@ impl<B: IoBackend> Segments<B> {
                     path.display()
                 )));
             }
-            self.inner_mut().allocated = Some(size);
+            self.segments.inner_mut().writer.allocated = Some(size);
         }
         Ok(OpenOutcome::Open(file))
     }
 
     async fn open_existing(
-        &self,
+        self,
         backend: &B,
         base_offset: u64,
         kind: FileKind,
     ) -> Result<OpenOutcome<B::File>> {
-        let path = self.path(base_offset, kind);
+        let path = self.segments.path(base_offset, kind);
         match self.open(backend, &path, FileKind::WRITE_EXISTING).await {
             Ok(file) => {
-                self.spec.open_files.put(self.owner, self.id(base_offset), kind, file.clone());
+                self.segments.spec.open_files.put(
+                    self.segments.owner,
+                    self.segments.id(base_offset),
+                    kind,
+                    file.clone(),
+                );
                 Ok(OpenOutcome::Open(file))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -379,43 +414,48 @@ impl<B: IoBackend> Segments<B> {
         }
     }
 
-    async fn open(&self, backend: &B, path: &Path, access: Access) -> io::Result<B::File> {
-        self.spec.open_files.with_descriptor(backend, || backend.open(path, access)).await
+    async fn open(self, backend: &B, path: &Path, access: Access) -> io::Result<B::File> {
+        self.segments.spec.open_files.with_descriptor(backend, || backend.open(path, access)).await
     }
 
     /// Opens or creates a file. Leftovers of a crash are overwritten, since no checkpoint covers them.
-    async fn create(&self, backend: &B, base_offset: u64, kind: FileKind) -> Result<B::File> {
+    async fn create(self, backend: &B, base_offset: u64, kind: FileKind) -> Result<B::File> {
         self.make_dir(backend).await?;
         // Never replace a file that was already started, since it may be open for bypass writes.
-        if kind == FileKind::Log && self.inner().allocated.is_none() {
-            self.reuse_recycled_file(backend, base_offset).await;
+        if kind == FileKind::Log && self.segments.inner().writer.allocated.is_none() {
+            self.segments.retention().reuse_recycled_file(backend, base_offset).await;
         }
-        let path = self.path(base_offset, kind);
+        let path = self.segments.path(base_offset, kind);
         let opened = match self.open(backend, &path, Access::WRITE).await {
             // The topic was deleted and its directory moved to the trash, but a crash came before this Raft
             // group was removed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.inner_mut().dir_made = false;
+                self.segments.inner_mut().writer.dir_made = false;
                 self.make_dir(backend).await?;
                 self.open(backend, &path, Access::WRITE).await
             }
             opened => opened,
         };
         let file = opened.map_err(|error| write_failed(&path, "create", &error))?;
-        self.spec.open_files.put(self.owner, self.id(base_offset), kind, file.clone());
-        self.note_dirty_dir(&self.spec.dir);
+        self.segments.spec.open_files.put(
+            self.segments.owner,
+            self.segments.id(base_offset),
+            kind,
+            file.clone(),
+        );
+        self.note_dirty_dir(&self.segments.spec.dir);
         Ok(file)
     }
 
     /// Creates the partition's directory. It and its ancestors may exist without being durable: created just
     /// before a crash, or by another partition that has not fsynced them yet. So every directory on the path
     /// `t/<topic>/<partition>` is fsynced once in any case.
-    async fn make_dir(&self, backend: &B) -> Result<()> {
-        if self.inner().dir_made {
+    async fn make_dir(self, backend: &B) -> Result<()> {
+        if self.segments.inner().writer.dir_made {
             return Ok(());
         }
-        let dir = &self.spec.dir;
-        let files = &self.spec.open_files;
+        let dir = &self.segments.spec.dir;
+        let files = &self.segments.spec.open_files;
         let mut to_sync: Vec<&Path> = dir.ancestors().skip(1).take(3).collect();
         for missing in dir.ancestors().take_while(|ancestor| !ancestor.as_os_str().is_empty()) {
             match files.with_descriptor(backend, || backend.path_kind(missing)).await {
@@ -427,19 +467,19 @@ impl<B: IoBackend> Segments<B> {
         let made = files.with_descriptor(backend, || backend.create_dir_all(dir)).await;
         made.map_err(|error| write_failed(dir, "create", &error))?;
         to_sync.iter().for_each(|dir| self.note_dirty_dir(dir));
-        self.inner_mut().dir_made = true;
+        self.segments.inner_mut().writer.dir_made = true;
         Ok(())
     }
 
     async fn allocate(
-        &self,
+        self,
         backend: &B,
         file: &B::File,
         base_offset: u64,
         end: u64,
         segment_bytes: u64,
     ) -> Result<()> {
-        let allocated = self.inner().allocated.expect("set when the file was opened");
+        let allocated = self.segments.inner().writer.allocated.expect("set when the file was opened");
         if end <= allocated {
             return Ok(());
         }
@@ -447,23 +487,27 @@ impl<B: IoBackend> Segments<B> {
         // A segment without a size limit is being backfilled, and needs no space beyond `end`. Nor does a
         // replacement, which must fit on a nearly full disk.
         let bound = segment_bytes.checked_next_multiple_of(CHUNK_BYTES as u64);
-        let bound = bound.filter(|_| self.generation() == 0).unwrap_or(end);
+        let bound = bound.filter(|_| self.segments.generation() == 0).unwrap_or(end);
         let wanted = (allocated + ahead).min(bound).max(end);
-        let path = || self.path(base_offset, FileKind::Log);
+        let path = || self.segments.path(base_offset, FileKind::Log);
         let reserve = || file.allocate(allocated, wanted - allocated);
-        let result = self.spec.open_files.with_descriptor(backend, reserve).await;
+        let result = self.segments.spec.open_files.with_descriptor(backend, reserve).await;
         result.map_err(|error| write_failed(&path(), "allocate space for", &error))?;
-        self.inner_mut().allocated = Some(wanted);
+        self.segments.inner_mut().writer.allocated = Some(wanted);
         Ok(())
     }
 
     async fn write_index(
-        &self,
+        self,
         backend: &B,
         base_offset: u64,
         write: IndexWrite,
     ) -> Result<OpenOutcome<B::File>> {
-        let file = match self.spec.open_files.get(self.owner, self.id(base_offset), FileKind::Index) {
+        let file = match self.segments.spec.open_files.get(
+            self.segments.owner,
+            self.segments.id(base_offset),
+            FileKind::Index,
+        ) {
             Some(file) => file,
             None if write.position == 0 => self.create(backend, base_offset, FileKind::Index).await?,
             None => match self.open_existing(backend, base_offset, FileKind::Index).await? {
@@ -478,25 +522,25 @@ impl<B: IoBackend> Segments<B> {
     }
 
     pub(in crate::segment) async fn write(
-        &self,
+        self,
         file: &B::File,
         buf: B::Buf,
         at: u64,
         base_offset: u64,
         kind: FileKind,
     ) -> Result<()> {
-        let _turn = self.spec.open_files.scheduler.turn_now(buf.bytes().len());
+        let _turn = self.segments.spec.open_files.scheduler.turn_now(buf.bytes().len());
         let (result, _) = file.write_at(buf, at, Durability::Volatile).await;
-        let dirty = &mut self.inner_mut().dirty;
+        let dirty = &mut self.segments.inner_mut().writer.dirty;
         if !dirty.contains(&(base_offset, kind)) {
             dirty.push((base_offset, kind));
         }
-        result.map_err(|error| write_failed(&self.path(base_offset, kind), "write to", &error))
+        result.map_err(|error| write_failed(&self.segments.path(base_offset, kind), "write to", &error))
     }
 
     /// Truncates a file, which releases preallocated space and leftovers of a crash.
     async fn truncate(
-        &self,
+        self,
         backend: &B,
         file: &B::File,
         base_offset: u64,
@@ -504,8 +548,8 @@ impl<B: IoBackend> Segments<B> {
         len: u64,
     ) -> Result<()> {
         // Some I/O backends need a file descriptor to truncate.
-        let result = self.spec.open_files.with_descriptor(backend, || file.truncate(len)).await;
-        result.map_err(|error| write_failed(&self.path(base_offset, kind), "truncate", &error))
+        let result = self.segments.spec.open_files.with_descriptor(backend, || file.truncate(len)).await;
+        result.map_err(|error| write_failed(&self.segments.path(base_offset, kind), "truncate", &error))
     }
 }
 
@@ -517,8 +561,10 @@ impl Inner {
         roll: RollLimits,
     ) -> bool {
         let is_between = |cut: &u64| active.base_offset < *cut && *cut <= batch.base_offset;
-        let is_barred =
-            || self.cuts.iter().any(is_between) || self.bypass.is_taken(batch, active.next_location(batch));
+        let is_barred = || {
+            self.writer.cuts.iter().any(is_between)
+                || self.bypass.is_taken(batch, active.next_location(batch))
+        };
         active.takes(batch, roll.segment_bytes, roll.segment_ms) && (active.batches == 0 || !is_barred())
     }
 }

@@ -2,6 +2,7 @@
 //! merged into the segment list once they are durable. Existing segments are never rewritten.
 
 use crate::segment::segments::{Segments, SegmentsSpec};
+use crate::segment::write::Writer;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use std::cell::{Cell, RefCell};
@@ -43,14 +44,6 @@ impl<B: IoBackend> Segments<B> {
         self.staging.get().map_or(0, |staging| staging.generation)
     }
 
-    pub(in crate::segment) fn chunk_pause(&self) -> Duration {
-        self.staging.get().map_or(Duration::ZERO, |staging| staging.chunk_pause.get())
-    }
-
-    pub(crate) fn set_chunk_pause(&self, pause: Duration) {
-        self.staging().chunk_pause.set(pause);
-    }
-
     pub(in crate::segment) fn backfill_output(&self) -> Option<Rc<Segments<B>>> {
         self.staging.get()?.backfill.borrow().clone()
     }
@@ -58,21 +51,31 @@ impl<B: IoBackend> Segments<B> {
     pub(in crate::segment) fn replacement_output(&self) -> Option<Rc<Segments<B>>> {
         self.staging.get()?.replacement.borrow().clone()
     }
+}
+
+impl<B: IoBackend> Writer<'_, B> {
+    pub(in crate::segment) fn chunk_pause(self) -> Duration {
+        self.segments.staging.get().map_or(Duration::ZERO, |staging| staging.chunk_pause.get())
+    }
+
+    pub(crate) fn set_chunk_pause(self, pause: Duration) {
+        self.segments.staging().chunk_pause.set(pause);
+    }
 
     /// Sets the missing ranges. The active segment rolls at each of them, so that backfilled segments fit in
     /// between.
-    pub fn set_missing(&self, missing: &[(Offset, Offset)]) {
-        let cuts = &mut self.inner_mut().cuts;
+    pub fn set_missing(self, missing: &[(Offset, Offset)]) {
+        let cuts = &mut self.segments.inner_mut().writer.cuts;
         cuts.clear();
         cuts.extend(missing.iter().map(|(_, to)| to.0));
     }
 
     /// Starts a set of staged segments for a backfill. There is one at a time, until
-    /// [`Segments::end_staging`].
-    pub async fn begin_staging(&self) -> Rc<Segments<B>> {
+    /// [`Writer::end_staging`].
+    pub async fn begin_staging(self) -> Rc<Segments<B>> {
         // Wait until any running orphan removal has finished.
-        let _write_lock = self.write_lock.acquire(1).await;
-        let SegmentsSpec { dir, label, seed, open_files } = &self.spec;
+        let _write_lock = self.segments.write_lock.acquire(1).await;
+        let SegmentsSpec { dir, label, seed, open_files } = &self.segments.spec;
         let spec = SegmentsSpec {
             dir: dir.clone(),
             label: label.clone(),
@@ -80,28 +83,28 @@ impl<B: IoBackend> Segments<B> {
             open_files: open_files.clone(),
         };
         let staged = Rc::new(Segments::empty(spec));
-        staged.inner_mut().retired = self.inner().retired;
-        *self.staging().backfill.borrow_mut() = Some(staged.clone());
+        staged.inner_mut().writer.retired = self.segments.inner().writer.retired;
+        *self.segments.staging().backfill.borrow_mut() = Some(staged.clone());
         staged
     }
 
     /// Ends staging. Staged files that were not merged stay on disk until the next restart.
-    pub fn end_staging(&self) {
-        self.staging().backfill.take();
+    pub fn end_staging(self) {
+        self.segments.staging().backfill.take();
     }
 
     /// Seals the active segment and makes everything that was flushed durable.
     ///
     /// # Errors
     /// [`Code::DiskFull`] if some batches are not flushed yet, or an I/O error.
-    pub async fn finish(&self, backend: &B) -> Result<()> {
+    pub async fn finish(self, backend: &B) -> Result<()> {
         {
-            let _write_lock = self.write_lock.acquire(1).await;
-            self.check_failed()?;
-            if self.inner().retired {
+            let _write_lock = self.segments.write_lock.acquire(1).await;
+            self.segments.check_failed()?;
+            if self.segments.inner().writer.retired {
                 return Ok(());
             }
-            if self.inner().cache.pending().next().is_some() {
+            if self.segments.inner().cache.pending().next().is_some() {
                 return Err(Error::new(
                     Code::DiskFull,
                     "failed to flush some records to a segment: the disk is full",
@@ -114,27 +117,27 @@ impl<B: IoBackend> Segments<B> {
 
     /// Merges finished staged segments into this partition. Returns false if older batches are not flushed
     /// yet.
-    pub async fn merge_staged(&self, backend: &B, staged: &Segments<B>) -> Result<bool> {
-        let _write_lock = self.write_lock.acquire(1).await;
-        self.check_failed()?;
-        if self.inner().retired {
+    pub async fn merge_staged(self, backend: &B, staged: &Segments<B>) -> Result<bool> {
+        let _write_lock = self.segments.write_lock.acquire(1).await;
+        self.segments.check_failed()?;
+        if self.segments.inner().writer.retired {
             return Ok(true);
         }
         let Some(first) = staged.inner().sealed.first().map(|first| first.base_offset) else {
             return Ok(true);
         };
-        if first < self.tombstone_horizon().0 {
+        if first < self.segments.compaction().tombstone_horizon().0 {
             let message = "failed to backfill records below the tombstone horizon: deleted keys could return";
             return Err(Error::new(Code::NotReady, message));
         }
         let is_older = |base_offset: u64| base_offset < first;
-        if self.inner().cache.pending().next().is_some_and(|batch| is_older(batch.base_offset)) {
+        if self.segments.inner().cache.pending().next().is_some_and(|batch| is_older(batch.base_offset)) {
             return Ok(false);
         }
-        if self.inner().active.as_ref().is_some_and(|active| is_older(active.base_offset)) {
+        if self.segments.inner().active.as_ref().is_some_and(|active| is_older(active.base_offset)) {
             self.seal_active(backend).await?;
         }
-        let inner = &mut *self.inner_mut();
+        let inner = &mut *self.segments.inner_mut();
         let joined = std::mem::take(&mut staged.inner_mut().sealed);
         let end = joined.last().expect("the list is not empty").end_offset;
         let at = inner.sealed.partition_point(|segment| is_older(segment.base_offset));

@@ -4,7 +4,7 @@
 
 use crate::segment::files::FileKind;
 use crate::segment::files::dir_syncs::SyncEpoch;
-use crate::segment::segments::Segments;
+use crate::segment::write::Writer;
 use flumen_io::{File, IoBackend};
 use flumen_model::{Code, Error, Result};
 use std::io;
@@ -14,11 +14,11 @@ pub(super) fn sync_failed(path: &Path, error: &io::Error) -> Error {
     Error::new(Code::LogFailed, format!("failed to fsync {}: {error}; restart the node", path.display()))
 }
 
-impl<B: IoBackend> Segments<B> {
+impl<B: IoBackend> Writer<'_, B> {
     /// Records that a directory has a new entry that must be made durable.
-    pub(in crate::segment) fn note_dirty_dir(&self, dir: &Path) {
-        let dirs = &mut self.inner_mut().dirty_dirs;
-        let now = self.spec.open_files.dir_syncs.now();
+    pub(in crate::segment) fn note_dirty_dir(self, dir: &Path) {
+        let dirs = &mut self.segments.inner_mut().writer.dirty_dirs;
+        let now = self.segments.spec.open_files.dir_syncs.now();
         match dirs.iter_mut().find(|(known, _)| known == dir) {
             Some((_, created)) => *created = now,
             None if dir.as_os_str().is_empty() => {}
@@ -28,58 +28,63 @@ impl<B: IoBackend> Segments<B> {
 
     /// Makes all flushed data durable: data files, index files and directory entries. After an error the
     /// state on disk is unknown, so this partition neither flushes nor fsyncs again until a restart.
-    pub async fn sync(&self, backend: &B) -> Result<()> {
-        let _write_lock = self.write_lock.acquire(1).await;
-        self.check_failed()?;
-        if self.inner().retired {
+    pub async fn sync(self, backend: &B) -> Result<()> {
+        let _write_lock = self.segments.write_lock.acquire(1).await;
+        self.segments.check_failed()?;
+        if self.segments.inner().writer.retired {
             return Ok(());
         }
-        self.sync_dirty(backend).await.map_err(|error| self.label().annotate(error))
+        self.sync_dirty(backend).await.map_err(|error| self.segments.label().annotate(error))
     }
 
-    /// [`Segments::sync`] for a caller that holds the write lock.
-    pub(in crate::segment) async fn sync_dirty(&self, backend: &B) -> Result<()> {
+    /// [`Writer::sync`] for a caller that holds the write lock.
+    pub(in crate::segment) async fn sync_dirty(self, backend: &B) -> Result<()> {
         // The lists are cleared only at the end, so that the next call repeats the work if this future is
         // dropped.
         let (dirty, dirs) = {
-            let inner = self.inner();
-            (inner.dirty.clone(), inner.dirty_dirs.clone())
+            let inner = self.segments.inner();
+            (inner.writer.dirty.clone(), inner.writer.dirty_dirs.clone())
         };
         let result = self.sync_all(backend, &dirty, &dirs).await;
-        let inner = &mut *self.inner_mut();
+        let inner = &mut *self.segments.inner_mut();
         match &result {
             Ok(()) => {
-                inner.dirty.clear();
-                inner.dirty_dirs.clear();
+                inner.writer.dirty.clear();
+                inner.writer.dirty_dirs.clear();
             }
-            Err(_) => inner.failed = true,
+            Err(_) => inner.writer.failed = true,
         }
         result
     }
 
     async fn sync_all(
-        &self,
+        self,
         backend: &B,
         dirty: &[(u64, FileKind)],
         dirs: &[(PathBuf, SyncEpoch)],
     ) -> Result<()> {
         for &(base_offset, kind) in dirty {
-            let path = self.path(base_offset, kind);
-            let file = match self.spec.open_files.get(self.owner, self.id(base_offset), kind) {
+            let path = self.segments.path(base_offset, kind);
+            let file = match self.segments.spec.open_files.get(
+                self.segments.owner,
+                self.segments.id(base_offset),
+                kind,
+            ) {
                 Some(file) => file,
                 None => {
                     let open = || backend.open(&path, FileKind::WRITE_EXISTING);
-                    self.spec
+                    self.segments
+                        .spec
                         .open_files
                         .with_descriptor(backend, open)
                         .await
                         .map_err(|error| sync_failed(&path, &error))?
                 }
             };
-            let _busy = self.spec.open_files.filesystem_work.enter(backend);
+            let _busy = self.segments.spec.open_files.filesystem_work.enter(backend);
             file.sync_data().await.map_err(|error| sync_failed(&path, &error))?;
         }
-        let files = &self.spec.open_files;
+        let files = &self.segments.spec.open_files;
         for (dir, created) in dirs {
             if !files.dir_syncs.covers(dir, *created) {
                 files.sync_dir(backend, dir).await.map_err(|error| sync_failed(dir, &error))?;

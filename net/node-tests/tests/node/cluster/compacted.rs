@@ -181,7 +181,7 @@ impl Table {
                 let budget = ReadBudget::new(1 << 20, 1 << 18);
                 while next < end && !log.has_holes() {
                     let batches =
-                        segments.read(&backend, &budget, next, end, 1 << 20).await.unwrap().concat();
+                        segments.reader().read(&backend, &budget, next, end, 1 << 20).await.unwrap().concat();
                     next = Batches::new(&batches).last().map_or(end, |batch| batch.next_offset());
                     changes.extend(changes_in(&batches, log.log_start()));
                 }

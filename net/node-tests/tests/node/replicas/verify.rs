@@ -19,7 +19,7 @@ pub async fn log_of(shard: &Rc<Shard<MemBackend>>, raft_group: RaftGroupId) -> V
     let mut next = log.log_start();
     while next < end {
         let runs: Vec<Bytes> =
-            segments.read(shard.backend(), shard.log().budget(), next, end, 1 << 20).await.unwrap();
+            segments.reader().read(shard.backend(), shard.log().budget(), next, end, 1 << 20).await.unwrap();
         for run in runs {
             next = Batches::new(&run).last().unwrap().next_offset();
             bytes.extend_from_slice(&run);

@@ -148,7 +148,7 @@ fn a_snapshot_install_ends_references_and_keeps_committed_records() {
         let write = Write { point: Some(point), must_sync: true, ..Write::default() };
         fixture.shard.install(&fixture.log, 99, &write, image, &NoopEngine).await.expect("space");
         fixture.shard.written().await;
-        assert_eq!(fixture.segments().referenced_bytes(), 0);
+        assert_eq!(fixture.segments().bypass().referenced_bytes(), 0);
         fixture.produce(3, 40..44).await;
     });
     comes_back(&world, 40, &bytes_of(3, 40..44));

@@ -16,14 +16,14 @@ fn a_trimmed_file_is_kept_while_it_is_referenced() {
         fixture.append(1, 4..6).await;
         fixture.log.move_log_start(Offset(4));
         fixture.checkpoint().await;
-        fixture.segments().trim(&backend, Offset(4)).await.expect("deletes");
-        fixture.segments().remove_orphans(&backend).await.expect("deletes");
+        fixture.segments().retention().trim(&backend, Offset(4)).await.expect("deletes");
+        fixture.segments().retention().remove_orphans(&backend).await.expect("deletes");
         assert!(is_there(&backend.world(), 0), "batches 4 and 5 exist only in this file");
     });
     comes_back(&world, 4, &bytes_of(1, 4..6));
     incarnation(&world, 2, |backend| async move {
         let fixture = Fixture::again(&backend).await;
-        fixture.segments().trim(&backend, Offset(4)).await.expect("deletes");
+        fixture.segments().retention().trim(&backend, Offset(4)).await.expect("deletes");
         fixture.stored(4).await;
         fixture.shard.trim(&fixture.log, Offset(4)).await.expect("deletes");
         assert!(!is_there(&backend.world(), 0), "the trim triggered a checkpoint");
@@ -45,8 +45,8 @@ fn different_roll_limits_after_a_restart_preserve_referenced_batches() {
                 fixture.stored(0).await == bytes_of(1, 0..2 * PER_SEGMENT),
                 "segments of {segment_bytes}"
             );
-            fixture.segments().remove_orphans(&backend).await.expect("deletes");
-            fixture.segments().sync(&backend).await.expect("flushed");
+            fixture.segments().retention().remove_orphans(&backend).await.expect("deletes");
+            fixture.segments().writer().sync(&backend).await.expect("flushed");
         });
     }
     comes_back(&world, 0, &bytes_of(1, 0..2 * PER_SEGMENT));
@@ -81,7 +81,7 @@ fn corruption_of_a_referenced_batch_affects_only_that_batch() {
                     Some(CorruptRange { from: Offset(offset), to: Offset(offset + 1) })
                 );
                 fixture.commit([]).await;
-                fixture.segments().sync(&backend).await.expect("flushed");
+                fixture.segments().writer().sync(&backend).await.expect("flushed");
                 if seed == 3 {
                     fixture.log.accept_loss();
                     fixture.checkpoint().await;
@@ -149,7 +149,7 @@ fn a_recycled_file_never_exposes_its_old_records() {
         incarnation(&world, 5, |backend| async move {
             let fixture = Fixture::again(&backend).await;
             fixture.shard.check_disk_space().await.expect("it is seen");
-            fixture.segments().trim(&backend, fixture.log.log_start()).await.expect("deletes");
+            fixture.segments().retention().trim(&backend, fixture.log.log_start()).await.expect("deletes");
             backend.sleep(Duration::from_secs(1)).await;
             assert_eq!(spares(&backend.world()), 0, "no recycled file is kept after a restart");
         });

@@ -109,7 +109,7 @@ fn a_replaced_file_stays_while_it_has_an_uncommitted_batch() {
         assert!(fixture.bypassed() > bypassed);
         fixture.compact(0..12, &KEPT).await;
         assert_eq!(fixture.files(), ["1.1.idx", "1.1.log", "8.idx", "8.log"]);
-        assert!(fixture.segments().has_files_to_delete());
+        assert!(fixture.segments().compaction().has_files_to_delete());
     });
     after_restart(&world, |fixture| async move {
         assert_eq!(fixture.offsets().await, [1, 6, 7, 11, 12, 13]);
@@ -177,8 +177,8 @@ fn a_corrupt_segment_is_repaired_by_a_replacement() {
         let segments = fixture.segments();
         let budget = fixture.shard.budget();
         assert_eq!(code(fixture.read_once(0).await), Some(Code::Corrupt));
-        segments.mark_for_rewrite(
-            &segments.find_corruption(&fixture.backend, budget, Offset(0)).await.expect("found"),
+        segments.repairer().mark_for_rewrite(
+            &segments.repairer().find_corruption(&fixture.backend, budget, Offset(0)).await.expect("found"),
         );
         let range = fixture.shard.next_rewrite_range(&fixture.log).await.expect("healthy").expect("marked");
         let in_place = fixture.shard.rewrite(&fixture.log, range, (&[large(1, 1).data], Offset(2))).await;
@@ -189,7 +189,10 @@ fn a_corrupt_segment_is_repaired_by_a_replacement() {
         assert_eq!(corrupt.map(|segment| (segment.base_offset.0, segment.end_offset.0)), Some((1, 12)));
         fixture.swap(1..12, &ALL[1..], Origin::Replica(source(0, 0))).await.expect("the horizon is 0");
         assert!(fixture.log.is_complete());
-        assert_eq!((fixture.offsets().await, segments.lowest_cleaned()), (ALL[1..].to_vec(), Offset(1)));
+        assert_eq!(
+            (fixture.offsets().await, segments.compaction().lowest_cleaned()),
+            (ALL[1..].to_vec(), Offset(1))
+        );
     });
 }
 
@@ -198,7 +201,8 @@ fn reads_cross_a_gap_that_is_followed_by_an_accepted_loss() {
     let world = with_three_segments(|fixture| async move { fixture.checkpoint().await });
     world.cut(dir().join("00000000000000000004.log"), 0).expect("it exists");
     after_restart(&world, |fixture| async move {
-        let repaired = fixture.segments().repair(&fixture.backend, fixture.shard.budget(), Offset(0)).await;
+        let repaired =
+            fixture.segments().repairer().repair(&fixture.backend, fixture.shard.budget(), Offset(0)).await;
         assert_eq!(repaired.expect("healthy").lost, [(Offset(4), Offset(8))]);
         fixture.compact(0..4, &[1]).await;
         assert_eq!(fixture.offsets().await, [1, 8, 9, 10, 11]);
@@ -217,11 +221,11 @@ fn files_that_were_kept_for_a_missing_segment_are_deleted_once_it_is_trimmed() {
     after_restart(&world, |fixture| async move {
         fixture.clean_up().await;
         let is_kept = || fixture.files().contains(&"1.1.log".to_owned());
-        assert!(is_kept() && !fixture.segments().has_files_to_delete());
+        assert!(is_kept() && !fixture.segments().compaction().has_files_to_delete());
         fixture.log.move_log_start(Offset(4));
         fixture.shard.trim(&fixture.log, Offset(4)).await.expect("deletes");
-        assert!(fixture.segments().has_files_to_delete());
+        assert!(fixture.segments().compaction().has_files_to_delete());
         fixture.delete_replaced().await;
-        assert!(!is_kept() && !fixture.segments().has_files_to_delete());
+        assert!(!is_kept() && !fixture.segments().compaction().has_files_to_delete());
     });
 }

@@ -7,7 +7,7 @@ impl Fixture {
     /// The cleaned offset of each sealed segment, and the horizon.
     fn marks(&self) -> (Vec<u64>, u64) {
         let cleaned = self.segments().sealed_segments().iter().map(|segment| segment.cleaned.0).collect();
-        (cleaned, self.segments().tombstone_horizon().0)
+        (cleaned, self.segments().compaction().tombstone_horizon().0)
     }
 
     async fn mark(&self, offset: u64, cleaning: Cleaning) -> Result<()> {
