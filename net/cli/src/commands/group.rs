@@ -1,6 +1,8 @@
 //! `flumen group …`: lists, describes, resets and deletes the committed offsets of consumer groups and named
 //! subscriptions.
 
+mod members;
+
 use super::oldest_unread::OldestUnread;
 use super::rights::Rights;
 use super::topic::{is_compacted, is_queue};
@@ -22,6 +24,7 @@ use flumen_wire::{
     CommitOffsetsRequest, CommittedOffset, DeleteSubscriptionRequest, ListSubscriptionsRequest, OffsetCommit,
     PartitionDescription, PartitionMetadata, ReadersReply, TopicMetadata,
 };
+use members::Membership;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
@@ -46,6 +49,8 @@ struct GroupDetails {
     offsets: Vec<PartitionLag>,
     members: Vec<String>,
     readers: u32,
+    #[serde(flatten)]
+    membership: Membership,
     /// What the lag counts: offsets if a topic is compacted, otherwise records.
     #[serde(skip)]
     lag_unit: &'static str,
@@ -195,6 +200,12 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
             committed_offsets.get(&partition.group),
         )?);
     }
+    // Scripts parse the piped text, so it keeps its released form.
+    let membership = if output == OutputFormat::Json || std::io::stdout().is_terminal() {
+        Membership::fetch(node_client, name)?
+    } else {
+        Membership::default()
+    };
     let details = GroupDetails {
         name: name.to_owned(),
         lag_records: lags.iter().map(|lag| lag.lag_records).sum(),
@@ -204,6 +215,7 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
         offsets: lags,
         members: members.iter().map(|(client, host)| format!("{client}@{host}")).collect(),
         readers,
+        membership,
         lag_unit,
     };
     output.print(&details, GroupDetails::text);
@@ -261,8 +273,9 @@ impl GroupDetails {
         }
         let known = |text| units::if_known(self.lag_known, text);
         let lag = known(units::counted(self.lag_records, self.lag_unit));
-        let members: String =
-            self.members.iter().map(|member| format!("member {}\n", member.escape_debug())).collect();
+        let members = self.membership.text().unwrap_or_else(|| {
+            self.members.iter().map(|member| format!("member {}\n", member.escape_debug())).collect()
+        });
         format!(
             "{}  lag {lag}, {} behind\n{members}\n{table}",
             escape::line(&self.name),
@@ -295,7 +308,9 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
         }
     };
     let mut result = ResetResult { name: args.name.clone(), offsets: Vec::new() };
-    let previous = committed_offsets(node_client, &args.name)?.unwrap_or_default();
+    let previous = committed_offsets(node_client, &args.name)?;
+    let is_new = previous.is_none();
+    let previous = previous.unwrap_or_default();
     let mut committed_offsets = Vec::new();
     for topic in &topics {
         args.partition.iter().try_for_each(|number| NodeClient::partition(topic, *number).map(drop))?;
@@ -336,18 +351,26 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
         node_client
             .call(&CommitOffsetsRequest { subscription: args.name.clone(), positions: committed_offsets })?;
     }
-    output.print(&result, |result| {
+    if is_new {
+        let event = if args.dry_run { "does not exist and would be" } else { "did not exist and was" };
+        print::note(&format!("note: group {} {event} created; `flumen group list` shows all", args.name));
+    }
+    output.print(&result, ResetResult::text);
+    Ok(())
+}
+
+impl ResetResult {
+    fn text(&self) -> String {
         let mut table = Table::new(&[
             ("TOPIC", Align::Left),
             ("PARTITION", Align::Right),
             (label("OFFSET", "POSITION"), Align::Right),
         ]);
-        for to in &result.offsets {
+        for to in &self.offsets {
             table.row([to.topic.clone(), to.partition.to_string(), to.offset.to_string()]);
         }
         table.to_string()
-    });
-    Ok(())
+    }
 }
 
 /// The target offset of a reset. An offset that is out of range is rejected before anything is committed.

@@ -1,10 +1,17 @@
 //! Tests of `flumen group …` on Kafka consumer groups, which can have any name.
 
-use crate::common::{Node, output_text, start_command};
+use crate::common::{FLUMEN, Node, assert_output, feed, node, output_text, start_command, until};
+use flumen_client::blocking::Client;
+use flumen_client::{GroupSettings, Settings};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::process::Command;
+use std::time::Duration;
+
+const POLL: Duration = Duration::from_millis(50);
 
 #[test]
 fn every_listed_group_can_be_described_reset_and_deleted() {
@@ -75,4 +82,76 @@ fn records_deleted_before_they_were_consumed_count_as_lag_nowhere() {
         assert!(is_shown, "before {before}: {} records", lag(http)[0]);
     }
     assert_eq!(lag(http)[1], 0.0, "there is no lag");
+}
+
+/// The description of a group in which no list is empty.
+pub(crate) fn describe_with_member(node: &Node, topic: &str) -> serde_json::Value {
+    let client = Client::new(&node.addr.to_string(), Settings::default());
+    let mut member = client.group("described", &[topic], GroupSettings::default()).unwrap();
+    until("the member has its partitions", || {
+        member.next(Some(POLL)).unwrap();
+        !member.positions().is_empty()
+    });
+    node.json(&["group", "describe", "described"])
+}
+
+/// Checks the description of a group whose only member is the client `app`.
+fn assert_member_is_described(node: &Node, group: &str, protocol: &str) {
+    let described = node.json(&["group", "describe", group]);
+    assert_eq!(described["state"], "Stable");
+    assert_eq!(described["protocol"], protocol);
+    assert_eq!(described["members"], json!(["app@127.0.0.1"]));
+    let member = &described["member_details"][0];
+    assert_eq!(member["client_id"], "app");
+    assert_eq!(member["host"], "127.0.0.1");
+    assert_eq!(member["assignment"], json!([{ "topic": "orders", "partitions": [0, 1, 2] }]));
+
+    let mut terminal = Command::new("script");
+    terminal.args(["-qec", &format!("{FLUMEN} group describe {group} -b {}", node.addr), "/dev/null"]);
+    let shown = output_text(&feed(terminal, b""));
+    assert!(shown.contains("state Stable") && shown.contains("orders 0-2"), "{shown}");
+    let piped = node.ok(&["group", "describe", group]);
+    assert!(piped.contains("behind\nmember app@127.0.0.1\n\nTOPIC"), "{piped}");
+}
+
+#[test]
+fn describe_shows_the_state_and_the_assignments_in_each_protocol() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "orders", "--partitions", "3"]);
+    for protocol in ["classic", "consumer"] {
+        let member: BaseConsumer = ClientConfig::new()
+            .set("bootstrap.servers", node.kafka())
+            .set("client.id", "app")
+            .set("group.id", protocol)
+            .set("group.protocol", protocol)
+            .create()
+            .unwrap();
+        member.subscribe(&["orders"]).unwrap();
+        until("the member has its partitions", || {
+            member.poll(POLL);
+            member.assignment().unwrap().count() == 3
+        });
+        assert_member_is_described(&node, protocol, protocol);
+    }
+    let settings = Settings { client_id: "app".to_owned(), ..Settings::default() };
+    let client = Client::new(&node.addr.to_string(), settings);
+    let mut member = client.group("native", &["orders"], GroupSettings::default()).unwrap();
+    until("the member has its partitions", || {
+        member.next(Some(POLL)).unwrap();
+        member.positions().len() == 3
+    });
+    assert_member_is_described(&node, "native", "consumer");
+}
+
+#[test]
+fn a_reset_says_when_it_creates_the_group() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "orders"]);
+    let reset = ["group", "reset", "biling", "--to", "start", "--topic", "orders"];
+    assert_output(&node.run(&[&reset[..], &["--dry-run"]].concat()), 0, "would be created");
+    let created = node.run(&reset);
+    assert_output(&created, 0, "group biling did not exist and was created");
+    let repeated = node.run(&reset);
+    assert!(!output_text(&repeated).contains("created"));
+    assert_eq!(created.stdout, repeated.stdout);
 }

@@ -117,7 +117,6 @@ fn every_command_prints_exactly_the_keys_that_are_documented() {
         ("topic alter", &["orders", "--set", "retention.ms=-1"]),
         ("group reset", &["billing", "--to", "start", "--topic", "orders"]),
         ("group list", &[]),
-        ("group describe", &["billing"]),
         ("topic trim", &["orders", "--partition", "0", "--before", "0"]),
         ("group delete", &["billing"]),
         ("topic create", &["prices", "--compact"]),
@@ -135,6 +134,7 @@ fn every_command_prints_exactly_the_keys_that_are_documented() {
     }
     let written = node.feed(&["--json", "produce", "orders"], b"x\n");
     see("produce", &serde_json::from_slice(&written.stdout).unwrap());
+    see("group describe", &crate::groups::describe_with_member(&node, "orders"));
     node.ok(&["topic", "create", "t"]);
     crate::transactions::open(&node, "id", "x");
     see("transaction list", &node.json(&["transaction", "list"]));
