@@ -31,9 +31,19 @@ pub struct GroupSummary {
     pub topics: BTreeSet<String>,
     #[serde(skip)]
     pub lag_by_topic: BTreeMap<String, u64>,
-    /// The topic, number, committed offset and lag of the partitions that lag most.
+    /// The partitions that lag most.
     #[serde(skip)]
-    pub slowest: Vec<(String, usize, Option<u64>, u64)>,
+    pub slowest: Vec<PartitionProgress>,
+}
+
+/// A group's progress in one partition.
+#[derive(Clone, Serialize)]
+pub struct PartitionProgress {
+    pub topic: String,
+    pub partition: usize,
+    pub committed_offset: Option<u64>,
+    pub end_offset: u64,
+    pub lag: u64,
 }
 
 /// The members and the lag of some groups.
@@ -59,17 +69,25 @@ pub fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<G
             let gaps = gaps.get(&one.group);
             let (next, lag) = unread(offset.unwrap_or_default(), state.log_start..state.high_watermark, gaps);
             is_complete &= is_lag_complete(next..state.high_watermark, gaps);
-            Some((topic.name.clone(), *number, offset.map(|offset| offset.0), lag))
+            Some(PartitionProgress {
+                topic: topic.name.clone(),
+                partition: *number,
+                committed_offset: offset.map(|offset| offset.0),
+                end_offset: state.high_watermark.0,
+                lag,
+            })
         }));
-        lags.sort_by_key(|(.., lag)| std::cmp::Reverse(*lag));
+        lags.sort_by_key(|one| std::cmp::Reverse(one.lag));
         let mut lag_by_topic = BTreeMap::new();
-        lags.iter().for_each(|(topic, .., lag)| *lag_by_topic.entry(topic.clone()).or_default() += lag);
+        for one in &lags {
+            *lag_by_topic.entry(one.topic.clone()).or_default() += one.lag;
+        }
         all.push(GroupSummary {
             lag_by_topic,
             name: name.clone(),
             members: members.len(),
             readers,
-            lag_records: lags.iter().map(|(.., lag)| lag).sum(),
+            lag_records: lags.iter().map(|one| one.lag).sum(),
             lag_known: is_complete && !read.is_empty() && read.len() == lags.len(),
             partitions_unavailable: read.len() - lags.len(),
             topics: read.iter().map(|(topic, _, _)| topic.name.clone()).collect(),

@@ -1,5 +1,5 @@
 //! Positions in a partition and patterns of topic names, as an operator types them. A time without a zone is
-//! local time.
+//! local time, except in the console.
 
 use flumen_model::{Code, Error, Offset, UnixMillis, units};
 use jiff::civil::Date;
@@ -47,16 +47,27 @@ impl FromStr for OffsetSpec {
     type Err = String;
 
     fn from_str(text: &str) -> Result<OffsetSpec, String> {
+        OffsetSpec::parse_in(text, &TimeZone::system())
+    }
+}
+
+impl OffsetSpec {
+    /// Parses a position in which a time without a zone is in UTC.
+    pub fn parse_in_utc(text: &str) -> Result<OffsetSpec, String> {
+        OffsetSpec::parse_in(text, &TimeZone::UTC)
+    }
+
+    fn parse_in(text: &str, zone: &TimeZone) -> Result<OffsetSpec, String> {
         match text {
             "start" | "earliest" | "beginning" | "oldest" => return Ok(OffsetSpec::Start),
             "end" | "latest" | "newest" => return Ok(OffsetSpec::End),
             _ => {}
         }
         if let Some(time) = text.strip_prefix('@') {
-            return time.parse().map(OffsetSpec::Time);
+            return Time::parse_in(time, zone).map(OffsetSpec::Time);
         }
         if text.parse::<f64>().is_err()
-            && let Ok(time) = text.parse()
+            && let Ok(time) = Time::parse_in(text, zone)
         {
             return Ok(OffsetSpec::Time(time));
         }
@@ -72,6 +83,12 @@ impl FromStr for Time {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Time, String> {
+        Time::parse_in(text, &TimeZone::system())
+    }
+}
+
+impl Time {
+    fn parse_in(text: &str, zone: &TimeZone) -> Result<Time, String> {
         if let Some(ago) = text.strip_prefix('-').and_then(units::millis) {
             return Ok(Time::Ago(ago));
         }
@@ -85,7 +102,7 @@ impl FromStr for Time {
             Ok(seconds @ 0..SECONDS_BELOW) => Some(seconds * 1000),
             Ok(millis) => Timestamp::from_millisecond(millis).ok().map(|_| millis),
             Err(_) => with_fraction(text)
-                .or_else(|| parse_date_time(text, &Zoned::now()))
+                .or_else(|| parse_date_time(text, &Timestamp::now().to_zoned(zone.clone())))
                 .map(Timestamp::as_millisecond),
         };
         millis.map(|millis| Time::At(UnixMillis(millis))).ok_or_else(|| {

@@ -19,7 +19,9 @@ export const bytes = scaled({ B: 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30, Ti
 export const rate = known((value) => `${bytes(value)}/s`);
 export const micros = scaled({ µs: 1, ms: 1e3, s: 1e6 });
 export const seconds = scaled({ s: 1, min: 60, h: 3600, d: 86_400, years: 31_536_000 });
-export const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
+
+/** All times are in UTC, whatever the zones of the browser and the node. */
+export const clock = known((ms) => `${new Date(ms).toLocaleTimeString("en-GB", { timeZone: "UTC" })} UTC`);
 
 /** A producer can set any timestamp, also one outside the calendar. */
 export const timestamp = (ms) => (ms < 0 ? "none" : (new Date(ms).toJSON() ?? String(ms)));

@@ -193,10 +193,31 @@ function members(view, live) {
     list(view, fields, live.members, "The group has no members."));
 }
 
+/** Whether ranges such as "0-3, 7" include a partition. */
+function includes(ranges, partition) {
+  return ranges.split(", ").some((range) => {
+    const [first, last = first] = range.split("-").map(Number);
+    return first <= partition && partition <= last;
+  });
+}
+
+/** The members to which a partition is assigned. In a share group, there can be several. */
+function owners(live, { topic, partition }) {
+  const isOwner = (member) => member.assignment.some(([name, ranges]) => name === topic && includes(ranges, partition));
+  return live.members.filter(isOwner).map((member) => `${member.instance || member.client_id}@${member.address}`);
+}
+
 export function group(view, data) {
   const { live } = data;
   const points = data.history.map(([time_ms, lag]) => ({ time_ms, lag }));
-  const fields = [topicLinks("Topic", (row) => [row[0]]), ...["Partition", "Committed offset", "Lag"].map((title, at) => number(title, (row) => row[at + 1]))];
+  const fields = [
+    topicLinks("Topic", (row) => [row.topic]),
+    number("Partition", (row) => row.partition),
+    number("Committed offset", (row) => row.committed_offset),
+    number("End offset", (row) => row.end_offset),
+    number("Lag", (row) => row.lag),
+    text("Owner", (row) => owners(live, row).join(", ") || "–"),
+  ];
   return [
     tiles(
       ["State", live.state, [`${live.protocol} protocol`, live.assignor].filter(Boolean).join(", ")],
@@ -234,7 +255,7 @@ export function jobs(view, data) {
   const fields = [
     number("Partition", (job) => job.partition, String), number("Offset", (job) => job.offset, String),
     text("State", (job) => job.state), number("Deliveries", (job) => job.deliveries),
-    text("Due", (job) => (job.due ? timestamp(job.due) : "–")), text("Key", (job) => job.key ?? "–"),
+    text("Due (UTC)", (job) => (job.due ? timestamp(job.due) : "–")), text("Key", (job) => job.key ?? "–"),
   ];
   return [
     data.is_truncated && banner("warn", "This list is incomplete.", ["`flumen queue jobs` lists more."]),

@@ -1,30 +1,38 @@
 // The page that browses and searches a topic's records. Its query is in the address, so that it can be shared.
 
 import { argument, bytes, counted, timestamp } from "./format.js";
-import { bytesOf, hexDump, indentedJson, schemaId } from "./payload.js";
+import { bytesOf, framedJson, hexDump, indentedJson, schemaId } from "./payload.js";
+import { PAGE_RECORDS, sweep } from "./sweep.js";
 import { badge, banner, card, h, link, muted, number, table, text } from "./widgets.js";
 
-const PAGE_RECORDS = 50;
+const NOTES_MAX = 10;
 const TAIL_RECORDS = 200;
 const SEARCH_BYTES_MAX = 2 ** 30;
 const SHOWN_BYTES_MAX = 2 ** 20;
+
+/** The rows keep the order of the first page, whichever way a later page was read. */
+const showsNewestFirst = (view, page) => (view.query.has("order") ? view.query.get("order") === "newest" : page.is_newest_first);
 
 /** The query of the page that precedes or follows `page`. */
 function neighbour(view, page, isOlder) {
   const kept = [...view.query].filter(([name]) => name !== "cursor" && name !== "before");
   const position = isOlder ? { from: "newest", before: JSON.stringify(page.before) } : { from: "oldest", cursor: JSON.stringify(page.cursor) };
-  return { ...Object.fromEntries(kept), ...position };
+  return { ...Object.fromEntries(kept), ...position, order: showsNewestFirst(view, page) ? "newest" : "oldest" };
 }
 
 const unscanned = (page) => (page.is_newest_first ? page.older : page.newer);
 const isIncomplete = (page) => page.records.length < PAGE_RECORDS && page.is_limited && unscanned(page) > 0;
 
+function showProgress(view, page) {
+  view.data = { ...page, isScanning: true };
+  view.draw();
+}
+
 /** The node limits each request, so a long search takes several, and shows its progress between them. */
 async function complete(view, page) {
   if (!isIncomplete(page) || page.scanned_bytes >= SEARCH_BYTES_MAX || view.state.isStopped || !view.isShown) return page;
-  view.data = { ...page, isScanning: true };
-  view.draw();
-  const next = await view.get("records", new URLSearchParams(neighbour(view, page, page.is_newest_first)));
+  showProgress(view, page);
+  const next = await sweep(view, new URLSearchParams(neighbour(view, page, page.is_newest_first)));
   for (const key of ["scanned", "scanned_bytes", "covered"]) next[key] += page[key];
   for (const key of page.is_newest_first ? ["cursor", "newer"] : ["before", "older"]) next[key] = page[key];
   return complete(view, { ...next, records: [...page.records, ...next.records], notes: [...new Set([...page.notes, ...next.notes])] });
@@ -36,7 +44,7 @@ export async function loadRecords(view) {
   const query = new URLSearchParams(view.query);
   if (isTail || !query.has("from")) query.set("from", "newest");
   if (isTail && view.data) query.set("cursor", JSON.stringify(view.data.cursor));
-  const page = await view.get("records", query);
+  const page = await sweep(view, query, isTail ? null : (unfinished) => showProgress(view, unfinished));
   view.isFinal = !isTail;
   return isTail ? { ...page, records: [...page.records, ...(view.data?.records ?? [])].slice(0, TAIL_RECORDS) } : complete(view, page);
 }
@@ -45,7 +53,9 @@ const cutNote = (part) => part.is_cut && muted(` … ${bytes(part.bytes)} in tot
 
 function excerpt(part) {
   if (!part?.bytes) return muted(part ? "empty" : "null");
-  return [schemaId(part) && [badge("good", `schema ${schemaId(part)}`), " "], part.is_hex && muted("hex "), part.text, cutNote(part)];
+  const schema = schemaId(part);
+  const json = schema && framedJson(part);
+  return [schema && [badge("good", `schema ${schema}`), " "], json || [part.is_hex && muted("hex "), part.text], cutNote(part)];
 }
 
 const valueUrl = (view, { partition, offset }) => view.url("value", new URLSearchParams({ name: view.name, partition, offset }));
@@ -92,26 +102,30 @@ function valueCell(view, record) {
 
 function form(view) {
   const isTail = view.query.has("tail");
-  const field = (label, name, placeholder, size) => h("label", {}, label, h("input", { name, placeholder, size, value: view.query.get(name) }));
+  const field = (label, name, placeholder, size = placeholder.length) =>
+    h("label", {}, label, h("input", { name, placeholder, size, value: view.query.get(name) }));
   const onsubmit = (event) => {
     event.preventDefault();
     const filled = [...new FormData(event.target, event.submitter)].filter((entry) => entry[1] !== "");
     view.go({ name: view.name, ...Object.fromEntries(filled) });
   };
   return h("form.bar", { onsubmit },
-    field("From", "from", "newest; or oldest, 1500, -5m, a date", 25),
+    field("From (times in UTC)", "from", "newest, oldest, 1500, -5m, a date"),
     field("Partition", "partition", "all", 6),
     field("Key", "key", "any", 12),
-    field("Search", "text", "in keys, values and headers", 20),
+    field("Search", "text", "in keys, values and headers"),
     h("button.primary", {}, "Show"),
     h("button", { name: "tail", value: isTail ? "" : "on", "aria-pressed": String(isTail) }, "Live tail"));
 }
 
 function controls(view, data) {
   if (view.query.has("tail")) return muted("Each refresh adds the newest 50 records at most.");
-  const summary = muted(`Scanned ${counted(data.scanned, "record")}, ${bytes(data.scanned_bytes)} of at most ${bytes(SEARCH_BYTES_MAX)}.`);
+  const limit = data.scanned_bytes <= SEARCH_BYTES_MAX ? ` of at most ${bytes(SEARCH_BYTES_MAX)}` : "";
+  const partitions = data.next_partition ? `, in the first ${counted(data.next_partition, "partition")}` : "";
+  const summary = muted(`Scanned ${counted(data.scanned, "record")}, ${bytes(data.scanned_bytes)}${limit}${partitions}.`);
   if (data.isScanning) {
-    const progress = h("progress", { value: data.covered, max: data.covered + unscanned(data), "aria-label": "Scanned offsets" });
+    // The total is unknown until each partition has been read once.
+    const progress = h("progress", { value: !data.next_partition && data.covered, max: data.covered + unscanned(data), "aria-label": "Scanned offsets" });
     return [summary, progress, h("button", { onclick: () => view.set({ isStopped: true }) }, "Stop")];
   }
   const turn = (label, isOlder) => h("button", { disabled: !(isOlder ? data.older : data.newer), onclick: () => view.go(neighbour(view, data, isOlder)) }, label);
@@ -119,8 +133,12 @@ function controls(view, data) {
 }
 
 function results(view, data) {
+  const isNewestFirst = showsNewestFirst(view, data);
+  const rows = isNewestFirst === data.is_newest_first ? data.records : data.records.toReversed();
+  const notes = data.notes.slice(0, NOTES_MAX);
+  if (data.notes.length > NOTES_MAX) notes.push(`And ${counted(data.notes.length - NOTES_MAX, "more partition")}.`);
   const fields = [
-    text(data.is_newest_first ? "Time, newest first" : "Time, oldest first", (row) => row.time_ms, timestamp),
+    text(`Time (UTC), ${isNewestFirst ? "newest" : "oldest"} first`, (row) => row.time_ms, timestamp),
     number("Partition", (row) => row.partition),
     number("Offset", (row) => row.offset, String),
     text("Key", (row) => row.key, (key) => h("code", { title: key?.text }, excerpt(key))),
@@ -128,9 +146,9 @@ function results(view, data) {
   ];
   const remedy = view.query.has("tail") ? "Records may be missing." : `Press ${data.is_newest_first ? "Older" : "Newer"} to continue it.`;
   return [
-    data.notes.length > 0 && banner("warn", "Some partitions are left out", data.notes),
+    notes.length > 0 && banner("warn", "Some partitions are left out", notes),
     isIncomplete(data) && !data.isScanning && banner("warn", `The scan stopped before the end of the log. ${remedy}`),
-    card(null, h("div.bar", {}, controls(view, data)), table(fields, data.records, data.isScanning ? "Searching…" : "No records found.")),
+    card(null, h("div.bar", {}, controls(view, data)), table(fields, rows, data.isScanning ? "Searching…" : "No records found.")),
   ];
 }
 

@@ -33,7 +33,7 @@ pub(super) const PREFIX: &str = "/console/";
 /// The console's share of the server's connections, so that it cannot starve the health checks.
 const REQUESTS_MAX: usize = 8;
 const SCRIPT: &str = "text/javascript; charset=utf-8";
-const FILES: [(&str, &str, &str); 12] = [
+const FILES: [(&str, &str, &str); 13] = [
     ("", "text/html; charset=utf-8", include_str!("../console/index.html")),
     ("style.css", "text/css; charset=utf-8", include_str!("../console/style.css")),
     ("icon.svg", "image/svg+xml", include_str!("../console/icon.svg")),
@@ -45,6 +45,7 @@ const FILES: [(&str, &str, &str); 12] = [
     ("mirrors.js", SCRIPT, include_str!("../console/mirrors.js")),
     ("pages.js", SCRIPT, include_str!("../console/pages.js")),
     ("records.js", SCRIPT, include_str!("../console/records.js")),
+    ("sweep.js", SCRIPT, include_str!("../console/sweep.js")),
     ("widgets.js", SCRIPT, include_str!("../console/widgets.js")),
 ];
 const HEADERS: [(&str, &str); 4] = [

@@ -38,7 +38,7 @@ class Node:
 def node(tmp_path_factory):
     node = Node(tmp_path_factory.mktemp("secured"))
     try:
-        for topic in "orders --partitions 4 --set segment.ms=1h", "secret", "values", "pages --partitions 3", "large":
+        for topic in "orders --partitions 4 --set segment.ms=1h", "secret", "values", "large":
             node.run(f"topic create {topic}")
         node.run("user add app --consume orders --group billing")
         node.run("produce secret", b"hidden\n")
@@ -70,7 +70,8 @@ def test_members_settings_transactions_and_acls_are_shown(page, screenshot):
     pages = {
         "groups": r"audit\s+orders, secret[\s\S]*billing\s+orders",
         "group?name=audit": r"Stable\s+consumer protocol[\s\S]*orders 0-3\s+secret 0",
-        "group?name=billing": rf"Stable\s+classic protocol, range[\s\S]*{re.escape(SHOWN)}.*pod-1\s+orders 0-3",
+        "group?name=billing": rf"Stable\s+classic protocol, range[\s\S]*{re.escape(SHOWN)}.*pod-1\s+orders 0-3"
+        r"[\s\S]*\d UTC[\s\S]*End offset\s+Lag\s+Owner\s+orders\s+0\s+\S\s+0\s+0\s+pod-1@127",
         "topic?name=orders": r"billing\s+1\s+0[\s\S]*segment.ms\s+3600000 1 h\s+Set for the topic[\s\S]*3 d\s+This node",
         "transactions": r"payments\s+Ongoing\s+[\d.]+ \w+\s+15 min\s+secret\s+1",
         "access": r"User:app\s+allow\s+Read\s+Topic\s+orders[\s\S]*User:admin\s+SCRAM.*super user",
@@ -118,18 +119,40 @@ def test_a_value_is_indented_dumped_and_downloaded_exactly(page, node, screensho
         assert download.value.path().read_bytes() == value
 
 
-def test_paging_shows_each_match_once_in_both_directions(page, node):
+def test_a_length_prefix_is_no_schema_id_and_framed_json_is_text(page, node):
+    node.run("topic create frames")
+    node.run("produce frames --raw", b'\0\0\0\5alice\n\0\0\0\5alice\0\1\n\0\0\0\0\4grpc\n\0\0\0\0\7{"a":1}\n')
+    page.goto("#records?name=frames")
+    shows(page, r'schema 7 \{"a":1\}')
+    assert page.locator("td .badge").all_inner_texts() == ["schema 7"]
+
+
+def test_the_placeholders_fit_their_fields(page):
+    page.goto("#records?name=values")
+    shows(page, "Scanned")
+    for field in page.locator("form input").all():
+        field.fill(field.get_attribute("placeholder"))
+        assert field.evaluate("(input) => input.scrollWidth <= input.clientWidth")
+
+
+@pytest.mark.parametrize("partitions", [3, 600])
+def test_paging_shows_each_match_once_and_keeps_the_order_in_both_directions(page, node, partitions):
+    topic = f"pages-{partitions}"
+    node.run(f"topic create {topic} --partitions {partitions}")
     for header in "trace=Wanted", "trace=other":
-        node.run(f"produce pages -K : -H {header}", b"".join(b"%d:%d\n" % (number, number) for number in range(120)))
-    page.goto("#records?name=pages")
+        node.run(f"produce {topic} -K : -H {header}", b"".join(b"%d:%d\n" % (number, number) for number in range(120)))
+    page.goto(f"#records?name={topic}")
     shows(page, "Scanned")
     page.get_by_label("Search").fill("wanted")
     page.keyboard.press("Enter")
     for direction in "Older", "Newer":
         keys, button = [], page.get_by_role("button", name=direction)
         while True:
-            shows(page, "Scanned")
+            expect(button).to_be_visible()
             keys += page.locator("td > code").all_inner_texts()
+            rows = [row.split("\t") for row in page.locator("tbody tr").all_inner_texts()]
+            offsets = [int(row[2]) for row in rows if row[1] == rows[0][1]]
+            assert offsets == sorted(offsets, reverse=True)
             if button.is_disabled():
                 break
             button.click()

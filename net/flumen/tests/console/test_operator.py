@@ -167,8 +167,9 @@ def test_ten_thousand_partitions_are_paged(page, cluster):
     print(f"loaded 10,000 partitions in {time.monotonic() - began:.2f} s")
     page.get_by_label("Filter").fill("9999")
     expect(page.locator("tbody").first.locator("tr")).to_have_count(1)
-    page.goto("#records?name=wide")
-    shows(page, "Only the first 64")
+    cluster.run("produce wide --partition 9999", feed=b"the last one\n")
+    page.goto("#records?name=wide&text=last")
+    shows(page, r"9,999\s+0\s[\s\S]*the last one")
 
 
 @pytest.mark.parametrize("fault", [signal.SIGSTOP, signal.SIGKILL])

@@ -114,10 +114,11 @@ impl Api<'_> {
         let mut degraded =
             Vec::from_iter(overview.topics.iter().filter(|topic| topic.status > PartitionStatus::Unknown));
         degraded.sort_by_key(|topic| (std::cmp::Reverse(topic.status), &topic.name));
+        let warnings = cluster.warnings().into_iter().chain(cluster.single_replica_warning());
         Ok(json!({
             "status": cluster,
             "problems": overview.problems,
-            "warnings": Vec::from_iter(cluster.warnings().into_iter().chain(cluster.single_replica_warning())),
+            "warnings": Vec::from_iter(warnings),
             "degraded": degraded[..degraded.len().min(BUSIEST)],
             "nodes": overview.nodes,
             "nodes_missing": overview.nodes_missing(),
@@ -166,33 +167,45 @@ impl Api<'_> {
         self.with_topic(name, |client, topic| {
             let tiering = flumen_admin::tiering::reports(client, &topic)?;
             let views = PartitionViews::fetch(client, std::slice::from_ref(&topic))?;
-            let replicas = client.call_if_supported(&ReplicasRequest { topic: topic.name })?.map(|reply| reply.partitions).unwrap_or_default();
+            let replicas = client
+                .call_if_supported(&ReplicasRequest { topic: topic.name })?
+                .map(|reply| reply.partitions)
+                .unwrap_or_default();
             let partitions = topic.partitions.iter().enumerate().map(|(number, partition)| {
                 let view = views.of(partition.group);
                 let placed = replicas.get(number);
                 let state = view.description.as_ref();
+                let nodes =
+                    placed.map_or(vec![1], |placed| placed.wanted.iter().map(|(node, _)| node.0).collect());
                 json!({
                     "partition": number,
                     "health": view.status,
                     "isr": view.isr,
                     "offline": view.offline_replicas,
                     "leader": placed.map_or(Some(1), |placed| placed.leader.map(|node| node.0)),
-                    "replicas": placed.map_or(vec![1], |placed| placed.wanted.iter().map(|(node, _)| node.0).collect()),
+                    "replicas": nodes,
                     "log_start": state.map(|state| state.log_start.0),
                     "high_watermark": state.map(|state| state.high_watermark.0),
                     "bytes": state.map(|state| state.bytes),
                 })
             });
-            let mirror = mirrors::call(client, &Operation::Topic { name: name.to_owned() })?.mirrors.pop().map(|mirror| mirror.name);
+            let mirror = mirrors::call(client, &Operation::Topic { name: name.to_owned() })?
+                .mirrors
+                .pop()
+                .map(|mirror| mirror.name);
             let partitions = Value::from_iter(partitions);
             let cluster = self.console.cluster.latest()?;
+            let settings = self
+                .viewer
+                .may(DescribeConfigs, Topic(name))
+                .then(|| inventory::settings(self.console, &topic.settings));
             Ok(json!({
                 "partitions": partitions,
                 "mirror": mirror,
                 "tiering": tiering,
                 "load": cluster.overview.topics.iter().find(|row| row.name == name),
                 "nodes_missing": cluster.overview.nodes_missing(),
-                "settings": self.viewer.may(DescribeConfigs, Topic(name)).then(|| inventory::settings(self.console, &topic.settings)),
+                "settings": settings,
                 "groups": self.groups_of(name),
             }))
         })
@@ -207,8 +220,11 @@ impl Api<'_> {
             .iter()
             .map(|(group, _)| group)
             .filter(|group| group.topics.contains(topic) && self.viewer.may_list(Group(&group.name)));
-        Some(groups.map(|group| { let lag = group.lag_by_topic.get(topic).filter(|_| group.lag_known);
-json!({ "name": group.name, "consumers": group.members + group.readers as usize, "lag": lag }) }).collect())
+        let rows = groups.map(|group| {
+            let lag = group.lag_by_topic.get(topic).filter(|_| group.lag_known);
+            json!({ "name": group.name, "consumers": group.members + group.readers as usize, "lag": lag })
+        });
+        Some(rows.collect())
     }
 
     /// A group's lag covers all of its topics, so the viewer must see those too.
@@ -229,7 +245,7 @@ json!({ "name": group.name, "consumers": group.members + group.readers as usize,
             };
             let (group, history) = visible.find(|(group, _)| group.name == name).ok_or_else(unknown)?;
             let slowest =
-                Vec::from_iter(group.slowest.iter().filter(|(topic, ..)| viewer.may(Describe, Topic(topic))));
+                Vec::from_iter(group.slowest.iter().filter(|one| viewer.may(Describe, Topic(&one.topic))));
             let request = DescribeMembersRequest { group: name.to_owned() };
             let live = inventory::members(
                 self.console.pool.with(self.probe, |client| client.call_node(&request))?,
@@ -238,7 +254,8 @@ json!({ "name": group.name, "consumers": group.members + group.readers as usize,
             return Ok(json!({ "group": group, "history": history, "slowest": slowest, "live": live }));
         }
         let rows = visible.map(|(group, history)| {
-            json!({ "group": group, "history": Vec::from_iter(history.iter().step_by(history.len().div_ceil(SPARKLINE_POINTS))) })
+            let points = history.iter().step_by(history.len().div_ceil(SPARKLINE_POINTS));
+            json!({ "group": group, "history": Vec::from_iter(points) })
         });
         Ok(json!({ "groups": Value::from_iter(rows), "is_truncated": state.is_truncated }))
     }

@@ -76,7 +76,10 @@ pub(super) fn settings(console: &Console, set: &[(String, String)]) -> Option<Va
         one.source == Source::Topic || (one.has_effect && (own.is_queue() || !one.key.starts_with("queue.")))
     });
     all.sort_by_key(|one| one.source as u8);
-    let rows = all.iter().map(|one| json!({ "key": one.key, "value": one.value, "source": format!("{:?}", one.source), "about": one.about }));
+    let rows = all.iter().map(|one| {
+        let source = format!("{:?}", one.source);
+        json!({ "key": one.key, "value": one.value, "source": source, "about": one.about })
+    });
     Some(rows.collect())
 }
 
@@ -120,7 +123,10 @@ pub(super) fn users_and_acls(client: &mut NodeClient) -> Result<Value> {
             user.credentials.iter().map(|(mechanism, _)| mechanism.name()).collect(),
         );
     }
-    let users = logins.iter().map(|(principal, logins)| json!({ "principal": principal, "logins": logins, "is_super": reply.super_users.contains(principal) }));
+    let users = logins.iter().map(|(principal, logins)| {
+        let is_super = reply.super_users.contains(principal);
+        json!({ "principal": principal, "logins": logins, "is_super": is_super })
+    });
     let acls =
         client.call_node(&ListAclsRequest { filter: Default::default() })?.acls.into_iter().map(|acl| {
             json!({

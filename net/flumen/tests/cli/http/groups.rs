@@ -77,6 +77,7 @@ fn a_member_that_never_commits_lags_by_the_stored_records_of_its_topics() {
         until("the console has it", || {
             page(&node, &format!("group?name={protocol}"))["group"]["lag_records"] == 3
         });
+        assert_eq!(page(&node, &format!("group?name={protocol}"))["slowest"][0]["end_offset"], 4);
         member
     });
 

@@ -1,7 +1,8 @@
 //! Tests of the console's record pages, with the logs on which other consoles have hung or shown nothing.
 
+use super::health::page;
 use super::{http_of, http_request};
-use crate::common::Node;
+use crate::common::{Node, start_command_with};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::Value;
 use std::time::Duration;
@@ -139,4 +140,42 @@ fn the_consoles_connections_are_hidden_again_after_it_has_read_records() {
         assert_eq!(values(node, "from=0").0, ["record"]);
         assert!(!node.ok(&["client", "list"]).contains("flumen-monitor"));
     });
+}
+
+#[test]
+fn a_search_reaches_every_partition_and_ignores_case_outside_ascii() {
+    with_topic(&["--partitions", "300"], |node| {
+        for partition in ["90", "256", "299"] {
+            node.produce(&["t", "--partition", partition], "Müller\n");
+        }
+        let mut partitions = Vec::new();
+        let mut next = Some(0);
+        while let Some(first) = next {
+            let page = page(node, &format!("records?name=t&from=0&text=M%C3%9CLLER&first_partition={first}"));
+            partitions.extend(page["records"].as_array().unwrap().iter().map(|row| row["partition"].clone()));
+            next = page["next_partition"].as_u64();
+        }
+        assert_eq!(partitions, [90, 256, 299]);
+    });
+}
+
+#[test]
+fn a_time_without_a_zone_is_in_utc_whatever_the_zone_of_the_node() {
+    /// 2026-01-01T00:00Z.
+    const MIDNIGHT_MS: i64 = 1_767_225_600_000;
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = start_command_with(directory.path(), "127.0.0.1:0", 1, &["http=127.0.0.1:0"]);
+    command.env("TZ", "EST5");
+    let node = Node::try_run(command, directory.path()).unwrap();
+    node.ok(&["topic", "create", "t", "--set", "retention.ms=-1"]);
+    let producer: BaseProducer =
+        rdkafka::ClientConfig::new().set("bootstrap.servers", node.kafka()).create().unwrap();
+    for hour in 0..24 {
+        let value = hour.to_string();
+        let record = BaseRecord::to("t").key("k").payload(&value);
+        producer.send(record.timestamp(MIDNIGHT_MS + hour * 3_600_000)).unwrap();
+    }
+    producer.flush(Duration::from_secs(60)).unwrap();
+    assert_eq!(values(&node, "from=2026-01-01T10:00:00").0[0], "10");
+    assert_eq!(values(&node, "from=2026-01-01T10:00:00-02:00").0[0], "12");
 }

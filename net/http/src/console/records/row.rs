@@ -74,6 +74,15 @@ impl Row {
     }
 }
 
+/// The pattern for a character. The regex crate is built without Unicode tables, and folds only ASCII.
+fn either_case(char: char) -> String {
+    if !char.is_ascii() && (char.is_lowercase() || char.is_uppercase()) {
+        format!("(?:{char}|{}|{})", char.to_lowercase(), char.to_uppercase())
+    } else {
+        regex::escape(&char.to_string())
+    }
+}
+
 /// The conditions of a search.
 pub(super) struct Filter<'a> {
     key: Option<&'a str>,
@@ -82,8 +91,8 @@ pub(super) struct Filter<'a> {
 
 impl<'a> Filter<'a> {
     pub(super) fn new(key: Option<&'a str>, text: Option<&str>) -> Result<Filter<'a>> {
-        let compile = |text| {
-            RegexBuilder::new(&regex::escape(text))
+        let compile = |text: &str| {
+            RegexBuilder::new(&String::from_iter(text.chars().map(either_case)))
                 .unicode(false)
                 .case_insensitive(true)
                 .size_limit(1 << 18)
