@@ -6,6 +6,7 @@
 pub mod any_backend;
 mod check;
 pub mod executor;
+mod file_errors;
 #[cfg(feature = "glommio")]
 pub mod glommio_backend;
 pub mod local;

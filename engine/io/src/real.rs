@@ -6,6 +6,7 @@ pub(crate) mod clock;
 pub(crate) mod compute;
 pub(crate) mod cores;
 pub(crate) mod diagnostics;
+pub(crate) mod file_errors;
 pub(crate) mod filesystem;
 pub(crate) mod memory;
 pub(crate) mod pool;

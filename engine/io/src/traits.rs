@@ -230,6 +230,12 @@ pub trait IoBackend: Clone + 'static {
     /// process holds the lock.
     fn lock(&self, path: &Path) -> impl Future<Output = io::Result<Lock>> + 'static;
 
+    /// Whether this core's latest I/O error within a directory came from a broken device or filesystem. A
+    /// file that is missing or already exists does not count as an error.
+    fn has_device_error(&self, _dir: &Path) -> bool {
+        false
+    }
+
     /// Listens with a backlog of 4,096. Fails if the address is in use; ports are never shared.
     fn listen(&self, address: SocketAddr) -> impl Future<Output = io::Result<Self::Listener>> + 'static;
 

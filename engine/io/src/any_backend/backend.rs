@@ -171,6 +171,10 @@ impl<O: IoBackend, G: IoBackend> IoBackend for Any<O, G> {
         dispatch_future!(self, backend => backend.lock(path))
     }
 
+    fn has_device_error(&self, dir: &Path) -> bool {
+        dispatch!(self, backend => backend.has_device_error(dir))
+    }
+
     fn listen(&self, address: SocketAddr) -> impl Future<Output = io::Result<Self::Listener>> + 'static {
         dispatch_open!(self, backend => backend.listen(address))
     }

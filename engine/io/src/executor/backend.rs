@@ -10,7 +10,7 @@ use super::listener::CoreListener;
 use super::machine::CoreConfig;
 use super::stream::{CoreParts, CoreStream};
 use crate::real::cores::DsyncMethod;
-use crate::real::{blocking, clock, compute};
+use crate::real::{blocking, clock, compute, file_errors};
 use crate::traits::{self, Access, Buf, IoBackend, Lock, Mono, PathKind, Space};
 use std::future::Future;
 use std::io;
@@ -41,7 +41,7 @@ impl CoreBackend {
     ) -> impl Future<Output = io::Result<T>> + 'static {
         let running = Rc::clone(&self.running);
         let path = path.to_owned();
-        async move { running.helper.call(move || call(&path)).await }
+        file_errors::watch(path.clone(), async move { running.helper.call(move || call(&path)).await })
     }
 
     /// The core, or `EROFS` if the backend is read-only.
@@ -164,13 +164,17 @@ impl IoBackend for CoreBackend {
         let path = path.to_owned();
         let dsync = self.dsync;
         let read_only = self.read_only;
-        async move { CoreFile::open(running, &path, access, dsync, read_only).await }
+        file_errors::watch(path.clone(), async move {
+            CoreFile::open(running, &path, access, dsync, read_only).await
+        })
     }
 
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let running = self.writable_core();
         let path = path.to_owned();
-        async move { running?.helper.call(move || std::fs::create_dir_all(path)).await }
+        file_errors::watch(path.clone(), async move {
+            running?.helper.call(move || std::fs::create_dir_all(path)).await
+        })
     }
 
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
@@ -179,7 +183,7 @@ impl IoBackend for CoreBackend {
         async move {
             // A read-only backend has nothing to flush.
             let Ok(running) = running else { return Ok(()) };
-            running.sync_dir(&path).await
+            running.sync_dir(&path).await.inspect_err(|error| file_errors::record(&path, error))
         }
     }
 
@@ -187,19 +191,19 @@ impl IoBackend for CoreBackend {
         let running = self.writable_core();
         let from = from.to_owned();
         let to = to.to_owned();
-        async move { running?.rename(&from, &to).await }
+        file_errors::watch(to.clone(), async move { running?.rename(&from, &to).await })
     }
 
     fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let running = self.writable_core();
         let path = path.to_owned();
-        async move { running?.remove_file(&path).await }
+        file_errors::watch(path.clone(), async move { running?.remove_file(&path).await })
     }
 
     fn remove_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let running = self.writable_core();
         let path = path.to_owned();
-        async move { running?.remove_dir(&path).await }
+        file_errors::watch(path.clone(), async move { running?.remove_dir(&path).await })
     }
 
     fn list_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<PathBuf>>> + 'static {
@@ -217,6 +221,10 @@ impl IoBackend for CoreBackend {
     fn lock(&self, path: &Path) -> impl Future<Output = io::Result<Lock>> + 'static {
         let lock = self.call(path, blocking::lock);
         async move { Ok(Lock(Box::new(lock.await?))) }
+    }
+
+    fn has_device_error(&self, dir: &Path) -> bool {
+        file_errors::has_device_error(dir)
     }
 
     fn listen(&self, address: SocketAddr) -> impl Future<Output = io::Result<CoreListener>> + 'static {

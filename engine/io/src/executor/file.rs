@@ -6,7 +6,7 @@ use super::core::Core;
 use super::transfer::Transfer;
 use crate::check;
 use crate::real::cores::DsyncMethod;
-use crate::real::{blocking, filesystem};
+use crate::real::{blocking, file_errors, filesystem};
 use crate::traits::{Access, Buf, Durability, File};
 use bytes::Bytes;
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -15,13 +15,14 @@ use std::future::Future;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
 struct FileState {
     core: Rc<Core>,
     file: Arc<std::fs::File>,
+    path: PathBuf,
     access: Access,
     dsync: Cell<DsyncMethod>,
     read_only: bool,
@@ -43,10 +44,10 @@ impl CoreFile {
             check::writable(access)?;
         }
         let access = if read_only { Access::READ } else { access };
-        let path = path.to_owned();
+        let owned_path = path.to_owned();
         // Open on a helper thread, which closes the descriptor if the caller has been cancelled.
         let opened = core.helper.call(move || {
-            let file = filesystem::open_direct(&path, access)?;
+            let file = filesystem::open_direct(&owned_path, access)?;
             let honors_dsync = !access.durable || filesystem::honors_dsync(file.as_raw_fd());
             io::Result::Ok((file, if honors_dsync { dsync } else { DsyncMethod::WriteFlush }))
         });
@@ -54,10 +55,17 @@ impl CoreFile {
         Ok(CoreFile(Rc::new(FileState {
             core,
             file: Arc::new(file),
+            path: path.to_owned(),
             access,
             dsync: Cell::new(dsync),
             read_only,
         })))
+    }
+
+    /// Records the error of an operation on this file.
+    #[inline]
+    fn watch<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        result.inspect_err(|error| file_errors::record(&self.0.path, error))
     }
 
     fn transfer(&self, buf: CoreBuf, position: u64) -> Transfer {
@@ -87,12 +95,12 @@ impl CoreFile {
                     flags = 0;
                     self.0.dsync.set(DsyncMethod::WriteFlush);
                 }
-                Err(e) => return (Err(e), transfer.buf),
+                Err(e) => return (self.watch(Err(e)), transfer.buf),
             }
         }
         let flushes = durability.is_durable() && flags == 0;
         let flushed = if flushes { self.0.core.sync_data(&self.0.file, is_urgent).await } else { Ok(()) };
-        (flushed, transfer.buf)
+        (self.watch(flushed), transfer.buf)
     }
 
     async fn read(self, position: u64, len: usize, is_idle: bool) -> io::Result<Bytes> {
@@ -111,7 +119,7 @@ impl CoreFile {
                 Ok(0) => break,
                 Ok(got) => transfer.done += got,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return (Err(e), transfer.buf),
+                Err(e) => return (self.watch(Err(e)), transfer.buf),
             }
         }
         (Ok(transfer.done), transfer.buf)
@@ -165,7 +173,11 @@ impl File for CoreFile {
         async move {
             // A read-only backend has nothing to flush, and a filesystem that was remounted read-only would
             // report an error.
-            if file.0.read_only { Ok(()) } else { file.0.core.sync_data(&file.0.file, false).await }
+            if file.0.read_only {
+                Ok(())
+            } else {
+                file.watch(file.0.core.sync_data(&file.0.file, false).await)
+            }
         }
     }
 
@@ -173,7 +185,7 @@ impl File for CoreFile {
         let file = self.clone();
         async move {
             let open = Arc::clone(&file.0.file);
-            file.0.core.helper.call(move || blocking::drop_cache(open.as_raw_fd())).await
+            file.watch(file.0.core.helper.call(move || blocking::drop_cache(open.as_raw_fd())).await)
         }
     }
 
@@ -184,7 +196,8 @@ impl File for CoreFile {
             // Use a separate task: allocation may take several calls, and must complete even if the caller is
             // cancelled.
             let core = Rc::clone(&file.0.core);
-            core.spawn(async move { file.0.core.allocate(&file.0.file, position, len).await }).await
+            core.spawn(async move { file.watch(file.0.core.allocate(&file.0.file, position, len).await) })
+                .await
         }
     }
 
@@ -194,11 +207,11 @@ impl File for CoreFile {
             check::writable(file.0.access)?;
             // io_uring supports ftruncate only since Linux 6.9.
             let open = Arc::clone(&file.0.file);
-            file.0.core.helper.call(move || open.set_len(len)).await
+            file.watch(file.0.core.helper.call(move || open.set_len(len)).await)
         }
     }
 
     fn size(&self) -> io::Result<u64> {
-        blocking::size(self.0.file.as_raw_fd())
+        self.watch(blocking::size(self.0.file.as_raw_fd()))
     }
 }

@@ -10,7 +10,7 @@ use super::probe;
 use super::stream::{GlommioParts, GlommioStream};
 use crate::local::Notify;
 use crate::real::cores::DsyncMethod;
-use crate::real::{blocking as calls, clock, compute};
+use crate::real::{blocking as calls, clock, compute, file_errors};
 use crate::traits::{Access, Buf, Core, IoBackend, Lock, Mono, PathKind, Space};
 use flumen_model::node::limits::BLOCK_BYTES;
 use glommio::timer::Timer;
@@ -207,54 +207,59 @@ impl IoBackend for GlommioBackend {
                 probe::probe(directory.to_owned(), backend.core()).await?;
             }
             // Use a separate task, which closes the descriptor if the caller has been cancelled.
-            backend.clone().spawn_uncancellable(file::open(backend, path, access)).await
+            let open = file_errors::watch(path.clone(), file::open(backend.clone(), path, access));
+            backend.spawn_uncancellable(open).await
         }
     }
 
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_owned();
-        self.call(move || std::fs::create_dir_all(path))
+        file_errors::watch(path.clone(), self.call(move || std::fs::create_dir_all(path)))
     }
 
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_owned();
-        self.call(move || calls::sync_dir(&path))
+        file_errors::watch(path.clone(), self.call(move || calls::sync_dir(&path)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let (from, to) = (from.to_owned(), to.to_owned());
-        self.call(move || std::fs::rename(from, to))
+        file_errors::watch(to.clone(), self.call(move || std::fs::rename(from, to)))
     }
 
     fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_owned();
-        self.call(move || std::fs::remove_file(path))
+        file_errors::watch(path.clone(), self.call(move || std::fs::remove_file(path)))
     }
 
     fn remove_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let path = path.to_owned();
-        self.call(move || std::fs::remove_dir(path))
+        file_errors::watch(path.clone(), self.call(move || std::fs::remove_dir(path)))
     }
 
     fn list_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<PathBuf>>> + 'static {
         let path = path.to_owned();
-        self.call(move || calls::list_dir(&path))
+        file_errors::watch(path.clone(), self.call(move || calls::list_dir(&path)))
     }
 
     fn path_kind(&self, path: &Path) -> impl Future<Output = io::Result<PathKind>> + 'static {
         let path = path.to_owned();
-        self.call(move || calls::path_kind(&path))
+        file_errors::watch(path.clone(), self.call(move || calls::path_kind(&path)))
     }
 
     fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
         let path = path.to_owned();
-        self.call(move || calls::space(&path))
+        file_errors::watch(path.clone(), self.call(move || calls::space(&path)))
     }
 
     fn lock(&self, path: &Path) -> impl Future<Output = io::Result<Lock>> + 'static {
         let path = path.to_owned();
-        let lock = self.call(move || calls::lock(&path));
+        let lock = file_errors::watch(path.clone(), self.call(move || calls::lock(&path)));
         async move { Ok(Lock(Box::new(lock.await?))) }
+    }
+
+    fn has_device_error(&self, dir: &Path) -> bool {
+        file_errors::has_device_error(dir)
     }
 
     fn listen(&self, address: SocketAddr) -> impl Future<Output = io::Result<GlommioListener>> + 'static {

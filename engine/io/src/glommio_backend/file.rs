@@ -7,6 +7,7 @@ use super::io_error;
 use crate::check;
 use crate::real::blocking as calls;
 use crate::real::cores::DsyncMethod;
+use crate::real::file_errors;
 use crate::real::filesystem::{self, MissingFeature};
 use crate::real::pool::Pool;
 use crate::traits::{Access, Buf, Durability, File};
@@ -118,6 +119,7 @@ impl GlommioHandle {
 
 struct FileState {
     backend: GlommioBackend,
+    path: PathBuf,
     plain: GlommioHandle,
     /// The same file opened with `O_DSYNC`, if durable writes use that method.
     dsync: Option<GlommioHandle>,
@@ -139,7 +141,7 @@ pub(super) async fn open(backend: GlommioBackend, path: PathBuf, access: Access)
     } else {
         None
     };
-    Ok(GlommioFile(Rc::new(FileState { backend, plain, dsync, access })))
+    Ok(GlommioFile(Rc::new(FileState { backend, path, plain, dsync, access })))
 }
 
 async fn open_direct(path: &Path, access: Access, flags: libc::c_int) -> io::Result<GlommioHandle> {
@@ -158,6 +160,12 @@ async fn open_direct(path: &Path, access: Access, flags: libc::c_int) -> io::Res
 }
 
 impl FileState {
+    /// Records the error of an operation on this file.
+    #[inline]
+    fn watch<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        result.inspect_err(|error| file_errors::record(&self.path, error))
+    }
+
     /// Runs a blocking call on the descriptor, on the helper thread.
     async fn call_blocking(
         self: Rc<Self>,
@@ -166,13 +174,7 @@ impl FileState {
         let backend = self.backend.clone();
         let fd = self.plain.fd();
         // The task holds the file, so the descriptor stays open until the call returns.
-        backend
-            .spawn_uncancellable(async move {
-                let result = blocking(move || call(fd)).await;
-                drop(self);
-                result
-            })
-            .await
+        backend.spawn_uncancellable(async move { self.watch(blocking(move || call(fd)).await) }).await
     }
 
     async fn write(&self, buffer: Rc<DmaBuffer>, position: u64, durability: Durability) -> io::Result<()> {
@@ -259,7 +261,7 @@ impl File for GlommioFile {
             let mut abandoned = Abandoned { file, buffer: Rc::clone(buf.shared()), done: false };
             let result = abandoned.file.write(Rc::clone(buf.shared()), position, durability).await;
             abandoned.done = true;
-            (result, buf)
+            (abandoned.file.watch(result), buf)
         }
     }
 
@@ -268,13 +270,13 @@ impl File for GlommioFile {
         async move {
             check::read(position, len)?;
             let backend = file.backend.clone();
-            backend.spawn_uncancellable(async move { file.read(position, len).await }).await
+            backend.spawn_uncancellable(async move { file.watch(file.read(position, len).await) }).await
         }
     }
 
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
         let file = Rc::clone(&self.0);
-        async move { file.plain.sync_data().await }
+        async move { file.watch(file.plain.sync_data().await) }
     }
 
     fn drop_cache(&self) -> impl Future<Output = io::Result<()>> + 'static {
@@ -298,6 +300,6 @@ impl File for GlommioFile {
     }
 
     fn size(&self) -> io::Result<u64> {
-        self.0.size()
+        self.0.watch(self.0.size())
     }
 }

@@ -3,6 +3,7 @@
 //! later reads fail with `EOPNOTSUPP`. So the first file opened is one written here or, on a full disk, an
 //! existing written file. No other file is changed.
 
+use crate::real::file_errors;
 use crate::real::socket::is_exhausted;
 use crate::traits::Core;
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -28,6 +29,7 @@ pub(super) async fn probe(directory: PathBuf, core: Core) -> io::Result<()> {
         // The error is transient, and callers that retry recognize it by its errno.
         true => e,
         false => {
+            file_errors::record(&directory, &e);
             let message = format!("failed to write and read a probe file in {}: {e}", directory.display());
             io::Error::new(e.kind(), message)
         }

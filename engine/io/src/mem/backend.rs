@@ -15,6 +15,7 @@ use super::trace::EventKind;
 use super::wait::{OpWait, Sleep};
 use super::world::MemWorld;
 use crate::STALE_BYTE;
+use crate::file_errors::FileErrors;
 use crate::traits::{Access, Core, IoBackend, Lock, Mono, PathKind, Space};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::{RefCell, RefMut};
@@ -39,6 +40,7 @@ pub(super) struct Inner {
     pub(super) world: MemWorld,
     core: Core,
     clock: CoreClock,
+    pub(super) file_errors: FileErrors,
 }
 
 /// The I/O backend of a simulated core.
@@ -48,7 +50,7 @@ pub struct MemBackend(pub(super) Rc<Inner>);
 impl MemBackend {
     pub(super) fn new(process: Rc<Process>, world: MemWorld, core: Core) -> MemBackend {
         let clock = CoreClock::draw(&process.injector, core.0, world.0.uptime.get());
-        MemBackend(Rc::new(Inner { process, world, core, clock }))
+        MemBackend(Rc::new(Inner { process, world, core, clock, file_errors: FileErrors::default() }))
     }
 
     /// Kills the whole process after this many more polls, for moments that only code inside the process can
@@ -147,7 +149,7 @@ impl MemBackend {
                 let failed = result.as_ref().err().map(|e| format!(": {e}")).unwrap_or_default();
                 format!("{what} {}{failed}", target.display())
             });
-            result
+            result.inspect_err(|error| backend.0.file_errors.record(&target, error))
         }
     }
 }
@@ -266,7 +268,8 @@ impl IoBackend for MemBackend {
         let backend = self.clone();
         let owner = self.owner();
         let open = self.name_op("open", path, move |disk, path| disk.open(path, access, owner));
-        async move { Ok(MemFile::new(backend, open.await?, access)) }
+        let path = path.to_owned();
+        async move { Ok(MemFile::new(backend, path, open.await?, access)) }
     }
 
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
@@ -316,6 +319,10 @@ impl IoBackend for MemBackend {
             Ok(Locked { backend, path: path.to_owned() })
         });
         async move { Ok(Lock(Box::new(lock.await?))) }
+    }
+
+    fn has_device_error(&self, dir: &Path) -> bool {
+        self.0.file_errors.has_device_error(dir)
     }
 
     fn listen(&self, address: SocketAddr) -> impl Future<Output = io::Result<MemListener>> + 'static {

@@ -10,6 +10,7 @@ use crate::traits::{Access, Buf, Durability, File};
 use bytes::Bytes;
 use std::future::Future;
 use std::io;
+use std::path::PathBuf;
 use std::rc::Rc;
 
 const READ_NANOS: u64 = 50_000;
@@ -48,8 +49,17 @@ impl Buf for MemBuf {
 
 struct Open {
     backend: MemBackend,
+    path: PathBuf,
     inode: Inode,
     access: Access,
+}
+
+impl Open {
+    /// Records the error of an operation on this file.
+    #[inline]
+    fn watch<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        result.inspect_err(|error| self.backend.0.file_errors.record(&self.path, error))
+    }
 }
 
 impl Drop for Open {
@@ -63,8 +73,8 @@ impl Drop for Open {
 pub struct MemFile(Rc<Open>);
 
 impl MemFile {
-    pub(super) fn new(backend: MemBackend, inode: Inode, access: Access) -> MemFile {
-        MemFile(Rc::new(Open { backend, inode, access }))
+    pub(super) fn new(backend: MemBackend, path: PathBuf, inode: Inode, access: Access) -> MemFile {
+        MemFile(Rc::new(Open { backend, path, inode, access }))
     }
 
     fn begin_write(
@@ -88,6 +98,7 @@ impl MemFile {
         let nanos = if durable { DURABLE_WRITE_NANOS } else { WRITE_NANOS };
         Ok(backend.disk_op(Target::File(self.0.inode), nanos, len, move |disk| {
             let (result, bytes) = disk.finish_write(id);
+            let result = open.watch(result);
             (open, (result, MemBuf(bytes)))
         }))
         .map(|wait| async move { wait.await.1 })
@@ -121,7 +132,7 @@ impl File for MemFile {
             let held = Rc::clone(&open);
             let read = move |disk: &mut super::disk::Disk| (held, disk.read(inode, position, len));
             let (_, bytes) = open.backend.disk_op(Target::File(inode), READ_NANOS, len, read).await;
-            bytes.map(Bytes::from)
+            open.watch(bytes).map(Bytes::from)
         }
     }
 
@@ -133,7 +144,7 @@ impl File for MemFile {
             let flush = open.backend.disk().begin_flush(open.inode, open.backend.0.process.id);
             let held = Rc::clone(&open);
             let finish = move |disk: &mut super::disk::Disk| (held, disk.finish_flush(flush));
-            open.backend.disk_op(Target::File(open.inode), FLUSH_NANOS, 0, finish).await.1
+            open.watch(open.backend.disk_op(Target::File(open.inode), FLUSH_NANOS, 0, finish).await.1)
         }
     }
 
@@ -152,7 +163,7 @@ impl File for MemFile {
             let inode = open.inode;
             let held = Rc::clone(&open);
             let allocate = move |disk: &mut super::disk::Disk| (held, disk.allocate(inode, position, len));
-            open.backend.disk_op(Target::File(inode), META_NANOS, 0, allocate).await.1
+            open.watch(open.backend.disk_op(Target::File(inode), META_NANOS, 0, allocate).await.1)
         }
     }
 

@@ -17,9 +17,6 @@ pub(super) const REPLACED: &str = "replaced-drive";
 pub(super) const WITHDRAWN: &str = "withdrawn-drive";
 pub(super) const ACCEPTED_LOSS: &str = "accepted-loss";
 
-/// Linux's errors of a broken device or filesystem: EIO, ENXIO, ENODEV, EROFS, ENODATA, ENOLINK, EBADMSG,
-/// EUCLEAN and EREMOTEIO. A lack of space, descriptors or permissions is none.
-const DEVICE_ERRORS: [i32; 9] = [5, 6, 19, 30, 61, 67, 74, 117, 121];
 /// The node must exit even if its first drive hangs too.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -72,17 +69,18 @@ pub(super) fn can_run_without_drive(superblock: &Superblock) -> bool {
 }
 
 /// Records a data directory as failed if a fatal error there came from its device, and the node can run
-/// without it. Returns the error to exit with.
+/// without it. It must run on the core that had the error. Returns the error to exit with.
 pub(crate) async fn record_failure<B: IoBackend>(
     backend: &B,
     paths: &[PathBuf],
     index: usize,
     error: Error,
 ) -> Error {
-    // An `Error` keeps its I/O error only as text.
-    if index == 0
-        || !DEVICE_ERRORS.iter().any(|number| error.message.contains(&format!("(os error {number})")))
-    {
+    // The node survives some device errors, so a later failure of another kind is not the drive's. A
+    // read-only filesystem has the code of a limit.
+    let is_storage_error =
+        matches!(error.code, Code::LogFailed | Code::ReadFailed | Code::Corrupt | Code::LimitReached);
+    if index == 0 || !is_storage_error || !backend.has_device_error(&paths[index]) {
         return error;
     }
     let record = async {
