@@ -133,7 +133,7 @@ pub const RESTRICTED_PACKAGES: &[(&str, &[&str])] = &[
         "rustix",
         &["flumen-client", "flumen-tuning", "flumen-config", "flumen-cli", "flumen-secrets", "flumen"],
     ),
-    ("tokio", &["flumen-client", "flumen-bench", "flumen-http", "flumen-store", "flumen"]),
+    ("tokio", &["flumen-client", "flumen-bench", "flumen-http", "flumen-secrets", "flumen-store", "flumen"]),
     ("raft", &["flumen-replication"]),
     ("protobuf", &["flumen-replication"]),
     ("rand", &["flumen-sim"]),

@@ -3,8 +3,7 @@
 
 use flumen_model::node::limits::PEER_SECRET_BYTES_MIN;
 use flumen_model::{Code, Error, Result};
-use hmac::{Hmac, KeyInit, Mac};
-use sha2::Sha256;
+use ring::hmac;
 use std::fmt;
 
 /// The size of a proof.
@@ -49,14 +48,8 @@ impl Secret {
 
     /// Derives the secret for one TLS session.
     pub(crate) fn bound_to(&self, channel_binding: &[u8; 32]) -> Secret {
-        let mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("a key may have any length");
-        Secret(
-            mac.chain_update(b"flumen peer tls")
-                .chain_update(channel_binding)
-                .finalize()
-                .into_bytes()
-                .to_vec(),
-        )
+        let message = [&b"flumen peer tls"[..], channel_binding].concat();
+        Secret(hmac::sign(&key(Some(self)), &message).as_ref().to_vec())
     }
 }
 
@@ -68,23 +61,25 @@ impl fmt::Debug for Secret {
 
 /// Signs both greetings. Without a secret, the key is empty and anyone can sign.
 pub(crate) fn prove(secret: Option<&Secret>, side: Side, transcript: [&[u8]; 2]) -> [u8; PROOF_BYTES] {
-    mac(secret, side, transcript).finalize().into_bytes().into()
+    let tag = hmac::sign(&key(secret), &signed_bytes(side, transcript));
+    tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 /// Verifies the other side's proof in constant time.
 pub(crate) fn is_proven(secret: Option<&Secret>, side: Side, transcript: [&[u8]; 2], proof: &[u8]) -> bool {
-    mac(secret, side, transcript).verify_slice(proof).is_ok()
+    hmac::verify(&key(secret), &signed_bytes(side, transcript), proof).is_ok()
 }
 
-fn mac(secret: Option<&Secret>, side: Side, transcript: [&[u8]; 2]) -> Hmac<Sha256> {
-    let key = secret.map_or(&[][..], |secret| &secret.0);
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("a key may have any length");
-    mac.update(match side {
+fn key(secret: Option<&Secret>) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, secret.map_or(&[][..], |secret| &secret.0))
+}
+
+fn signed_bytes(side: Side, [first, second]: [&[u8]; 2]) -> Vec<u8> {
+    let label: &[u8] = match side {
         Side::Initiator => b"flumen peer caller",
         Side::Acceptor => b"flumen peer called",
-    });
-    transcript.into_iter().for_each(|transcript| mac.update(transcript));
-    mac
+    };
+    [label, first, second].concat()
 }
 
 #[cfg(test)]
@@ -108,6 +103,14 @@ mod tests {
         let lost = Secret::from_file(&[0; 32]).expect_err("a file zeroed by a power loss");
         assert!(lost.message.contains("another node"), "{lost}");
         assert!(!format!("{one:?}").contains("0123"), "a secret is never shown");
+    }
+
+    #[test]
+    fn proofs_are_those_of_earlier_releases() {
+        let bound = Secret::from_file(b"0123456789abcdef").expect("long enough").bound_to(&[7; 32]);
+        let transcript = [&b"one"[..], b"two"];
+        assert_eq!(prove(None, Side::Initiator, transcript)[..6], [244, 224, 131, 91, 212, 43]);
+        assert_eq!(prove(Some(&bound), Side::Acceptor, transcript)[..6], [171, 177, 21, 53, 96, 78]);
     }
 
     #[test]

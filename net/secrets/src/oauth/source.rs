@@ -1,34 +1,36 @@
 //! The file or URL of a JWKS. Loading is bounded in size and time, and follows no redirect.
 
 use super::invalid;
+use super::proxy::Proxy;
 use flumen_model::Result;
 use flumen_sasl::KeySet;
 use flumen_tls::Pem;
 use flumen_tls::rustls::pki_types::CertificateDer;
 use flumen_tls::rustls::pki_types::pem::PemObject;
+use flumen_tls::rustls::{self, ClientConfig, RootCertStore};
+use http::header::ACCEPT;
+use http::{StatusCode, Uri};
+use reqwest::redirect::Policy;
+use std::error::Error;
 use std::fmt;
 use std::io::Read;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use ureq::http::header::ACCEPT;
-use ureq::http::{StatusCode, Uri};
-use ureq::tls::{Certificate, TlsConfig};
-use ureq::{Agent, Proxy};
 
 pub(super) const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-type Loaded = std::result::Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>>;
+type Loaded = std::result::Result<Vec<u8>, Box<dyn Error + Send + Sync>>;
 
 pub(super) enum Source {
     File(PathBuf),
-    Url(Endpoint),
+    Url(Box<Endpoint>),
 }
 
 pub(super) struct Endpoint {
     uri: Uri,
-    tls: TlsConfig,
+    tls: ClientConfig,
     proxy: Option<Proxy>,
     pub(super) timeout: Duration,
 }
@@ -53,15 +55,20 @@ impl Source {
         }
         let host = authority.host().trim_matches(['[', ']']);
         let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        let (tls, proxy) = match uri.scheme_str() {
-            Some("https") => (tls_config(ca)?, proxy.filter(|proxy| !proxy.is_no_proxy(&uri))),
-            Some("http") if is_loopback => (TlsConfig::default(), None),
+        let (roots, proxy) = match uri.scheme_str() {
+            Some("https") => (trust_roots(ca)?, proxy.filter(|proxy| proxy.applies_to(host))),
+            Some("http") if is_loopback => (RootCertStore::empty(), None),
             Some("http") => {
                 return Err(refuse("uses http beyond loopback, where the keys could be replaced in transit"));
             }
             _ => return Err(refuse("has an unsupported scheme")),
         };
-        Ok(Source::Url(Endpoint { uri, tls, proxy, timeout: TIMEOUT }))
+        let tls = ClientConfig::builder_with_provider(flumen_tls::provider().clone())
+            .with_safe_default_protocol_versions()
+            .expect("the provider supports TLS 1.2 and 1.3")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        Ok(Source::Url(Box::new(Endpoint { uri, tls, proxy, timeout: TIMEOUT })))
     }
 
     pub(super) fn is_file(&self) -> bool {
@@ -99,16 +106,16 @@ fn read_file(path: &Path) -> Loaded {
     if !path.metadata()?.is_file() {
         return Err("it is not a regular file".into());
     }
-    read_document(std::fs::File::open(path)?)
+    let mut document = Vec::new();
+    std::fs::File::open(path)?.take(DOCUMENT_BYTES_MAX as u64 + 1).read_to_end(&mut document)?;
+    check_size(document)
 }
 
-fn read_document(reader: impl Read) -> Loaded {
-    let mut document = Vec::new();
-    reader.take(DOCUMENT_BYTES_MAX as u64 + 1).read_to_end(&mut document)?;
+fn check_size(document: Vec<u8>) -> Loaded {
     if document.len() > DOCUMENT_BYTES_MAX { Err("it is larger than 1 MiB".into()) } else { Ok(document) }
 }
 
-fn tls_config(ca: Option<&Path>) -> Result<TlsConfig> {
+fn trust_roots(ca: Option<&Path>) -> Result<RootCertStore> {
     let roots = match ca {
         Some(ca) => {
             CertificateDer::pem_slice_iter(Pem::read(ca)?.certificates_only()?.as_bytes()).flatten().collect()
@@ -120,48 +127,83 @@ fn tls_config(ca: Option<&Path>) -> Result<TlsConfig> {
                        ca-certificates, or set oauth_ca";
         return Err(invalid(message.to_owned()));
     }
-    let roots = roots.iter().map(|der| Certificate::from_der(der).to_owned());
-    Ok(TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(flumen_tls::provider().clone())
-        .root_certs(roots.into())
-        .build())
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates(roots);
+    Ok(store)
 }
 
 impl Endpoint {
     /// The environment's proxy may be meant for other programs, and may not reach an internal provider.
     fn download(&self) -> Loaded {
-        self.get(self.proxy.clone()).or_else(|error| match &self.proxy {
+        self.get(self.proxy.as_ref()).or_else(|error| match &self.proxy {
             Some(proxy) => self.get(None).map_err(|direct| {
-                format!("through the proxy {}: {error}; without it: {direct}", proxy.host()).into()
+                format!("through the proxy {}: {error}; without it: {direct}", proxy.host).into()
             }),
             None => Err(error),
         })
     }
 
-    fn get(&self, proxy: Option<Proxy>) -> Loaded {
-        let config = Agent::config_builder()
-            .proxy(proxy)
-            .tls_config(self.tls.clone())
-            .timeout_global(Some(self.timeout))
-            .max_redirects(0)
-            .http_status_as_error(false)
+    fn get(&self, proxy: Option<&Proxy>) -> Loaded {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let document = runtime.block_on(self.request(proxy));
+        // Dropping the runtime would wait beyond the timeout for a DNS lookup that hangs.
+        runtime.shutdown_background();
+        document
+    }
+
+    async fn request(&self, proxy: Option<&Proxy>) -> Loaded {
+        let mut client = reqwest::Client::builder()
+            .no_proxy()
+            .tls_backend_preconfigured(self.tls.clone())
+            .timeout(self.timeout)
+            .redirect(Policy::none())
             .user_agent("flumen");
-        let request = config
-            .build()
-            .new_agent()
-            .get(&self.uri)
-            .header(ACCEPT, "application/json, application/jwk-set+json");
-        let response = request.call().map_err(|error| match error.to_string() {
-            _ if matches!(error, ureq::Error::Timeout(_)) => "the request timed out".to_owned(),
-            cause if cause.contains("certificate") => format!("{cause}; for a private CA set oauth_ca"),
-            cause => cause,
-        })?;
+        if let Some(proxy) = proxy {
+            client = client.proxy(reqwest::Proxy::all(&proxy.url).map_err(explain)?);
+        }
+        let request = client.build().map_err(explain)?.get(self.uri.to_string());
+        let request = request.header(ACCEPT, "application/json, application/jwk-set+json");
+        let response = request.send().await.map_err(explain)?;
         match response.status() {
-            StatusCode::OK => read_document(response.into_body().into_reader()),
+            StatusCode::OK => read_body(response).await,
             status if status.is_redirection() => {
                 Err(format!("the server responded with {status}; set the URL that it redirects to").into())
             }
             status => Err(format!("the server responded with {status}").into()),
         }
+    }
+}
+
+async fn read_body(mut response: reqwest::Response) -> Loaded {
+    let mut document = Vec::new();
+    while document.len() <= DOCUMENT_BYTES_MAX
+        && let Some(chunk) = response.chunk().await.map_err(explain)?
+    {
+        document.extend_from_slice(&chunk);
+    }
+    check_size(document)
+}
+
+/// The innermost cause of a failed request, without the URL, which may hold a secret.
+fn explain(error: reqwest::Error) -> String {
+    if error.is_timeout() {
+        return "the request timed out".to_owned();
+    }
+    let error = error.without_url();
+    let mut cause: &(dyn Error + 'static) = &error;
+    while let Some(inner) = cause_of(cause) {
+        cause = inner;
+    }
+    match cause.downcast_ref() {
+        Some(rustls::Error::InvalidCertificate(_)) => format!("{cause}; for a private CA set oauth_ca"),
+        _ => cause.to_string(),
+    }
+}
+
+fn cause_of<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
+    match error.downcast_ref::<std::io::Error>() {
+        // Its `source` skips the error that it wraps.
+        Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
+        None => error.source(),
     }
 }

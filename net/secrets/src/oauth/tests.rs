@@ -1,5 +1,6 @@
 //! Tests of the JWKS sources and their refresh, against servers that the tests start on loopback.
 
+use super::proxy::Proxy;
 use super::source::DOCUMENT_BYTES_MAX;
 use super::*;
 use flumen_sasl::{TestIssuer, TokenError};
@@ -116,11 +117,34 @@ fn an_https_server_is_verified_against_the_configured_ca_also_through_a_proxy() 
     assert!(load_with(&other, None).unwrap_err().message.contains("oauth_ca"));
     for relays in [true, false] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let proxy = ureq::Proxy::new(&format!("http://a:b@{}", listener.local_addr().unwrap())).unwrap();
+        let proxy =
+            proxy_of(&[("HTTP_PROXY", &format!("http://a:b@{}", listener.local_addr().unwrap()))]).unwrap();
         let (sender, relayed) = std::sync::mpsc::channel();
         std::thread::spawn(move || sender.send(run_proxy(&listener, relays)));
         assert_eq!(load_with(&own, Some(proxy)), Ok(TestIssuer::new(1).keys()));
         assert_eq!(relayed.recv_timeout(Duration::from_secs(60)), Ok(relays));
+    }
+}
+
+fn proxy_of(variables: &[(&str, &str)]) -> Option<Proxy> {
+    Proxy::from_variables(|name| Some(variables.iter().find(|(key, _)| *key == name)?.1.to_owned()))
+}
+
+#[test]
+fn the_first_valid_proxy_variable_applies_to_all_hosts_but_the_exceptions() {
+    let proxy = proxy_of(&[
+        ("ALL_PROXY", ""),
+        ("https_proxy", "first.test:3128"),
+        ("HTTP_PROXY", "http://second.test"),
+        ("no_proxy", "A.test, .b.test,*.c.test,d.*,[::1]"),
+    ])
+    .unwrap();
+    assert_eq!(proxy.url, "http://first.test:3128");
+    for host in ["a.TEST", "x.b.test", "x.c.test", "d.test", "::1"] {
+        assert!(!proxy.applies_to(host), "{host}");
+    }
+    for host in ["x.a.test", "b.test", "e.test"] {
+        assert!(proxy.applies_to(host), "{host}");
     }
 }
 
