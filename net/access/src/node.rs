@@ -10,9 +10,9 @@ use crate::observed::{Observations, ObservedClient};
 use arc_swap::ArcSwap;
 use flumen_engine::security::SecurityTables;
 use flumen_io::Mono;
-use flumen_model::Error;
 use flumen_model::security::{ANY_PRINCIPAL, Acl, AclFilter, Permission, SecurityMode};
-use flumen_tls::{ClientCertificate, NodeTls, is_about_client_certificate};
+use flumen_model::{Code, Error};
+use flumen_tls::{ClientCertificate, NodeTls};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl NodeSecurity {
     /// Counts a failed TLS handshake with a client. A refused certificate is a failed login too.
     pub fn record_failed_handshake(&self, peer: SocketAddr, error: &Error, now: Mono) {
         self.counters.handshake_failures.add(1);
-        if is_about_client_certificate(error) {
+        if error.code == Code::AuthenticationFailed {
             self.audit_failed_login((peer, None), CERTIFICATE_LOGIN, None, error, now);
         }
     }

@@ -19,7 +19,3 @@ impl Process {
         if self.0 == std::process::id() { Ok(()) } else { Err(Error::new(Code::InvalidRequest, MESSAGE)) }
     }
 }
-
-pub(crate) fn is_fork_refusal(error: &Error) -> bool {
-    error.message.ends_with(MESSAGE)
-}

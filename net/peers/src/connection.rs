@@ -7,7 +7,7 @@ use flumen_connection::{RECEIVE_BYTES_MIN, ReadPlan};
 use flumen_io::{Read, Stream};
 use flumen_model::{Code, Error, Result};
 use std::cell::{Cell, RefCell};
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr};
 use std::rc::Rc;
 
 /// A frame up to this size gets its whole buffer at once.
@@ -94,8 +94,32 @@ impl<S: Stream> Connection<S> {
     }
 }
 
-/// The error code for a refused connection to a node's address: its process has exited.
-pub(crate) const PROCESS_EXITED: Code = Code::NotReady;
+/// The failure of an outbound connection.
+#[derive(Debug)]
+pub(crate) enum LinkError {
+    /// Nothing listens at the node's address, so its process has exited.
+    ProcessExited(SocketAddr),
+    Other(Error),
+}
+
+impl From<Error> for LinkError {
+    fn from(error: Error) -> LinkError {
+        LinkError::Other(error)
+    }
+}
+
+impl From<LinkError> for Error {
+    fn from(error: LinkError) -> Error {
+        match error {
+            LinkError::ProcessExited(address) => {
+                Error::new(Code::NotReady, format!("connection refused at {address}"))
+            }
+            LinkError::Other(error) => error,
+        }
+    }
+}
+
+pub(crate) type LinkResult<T> = std::result::Result<T, LinkError>;
 
 /// The error for an ordinary close of a connection.
 pub(crate) fn closed(message: impl Into<String>) -> Error {

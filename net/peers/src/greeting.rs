@@ -160,8 +160,8 @@ impl Greeting {
         }
         match (self.identity().cluster, other.identity().cluster) {
             (Some(local), Some(remote)) if local == remote => Ok(version),
-            (None, _) => Err(refused("this node belongs to no cluster yet")),
-            (_, None) => Err(refused("the other node belongs to no cluster yet")),
+            (None, _) => Err(Error::new(Code::NotReady, "this node belongs to no cluster yet")),
+            (_, None) => Err(Error::new(Code::NotReady, "the other node belongs to no cluster yet")),
             (Some(local), Some(remote)) => Err(refused(format!(
                 "the other node belongs to cluster {remote} and this node to {local}; check the peer \
                  addresses of both"
@@ -177,6 +177,11 @@ impl Greeting {
 /// An error that closes the connection.
 pub(crate) fn refused(message: impl Into<String>) -> Error {
     Error::new(Code::InvalidRequest, message)
+}
+
+/// Whether a handshake has failed because one of the nodes has no cluster yet, as while a cluster forms.
+pub(crate) fn is_still_forming(error: &Error) -> bool {
+    error.code == Code::NotReady
 }
 
 #[cfg(test)]

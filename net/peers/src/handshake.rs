@@ -9,7 +9,7 @@
 //!           ◄── proof, or the reason for the rejection
 //! ```
 
-use crate::connection::PROCESS_EXITED;
+use crate::connection::{LinkError, LinkResult};
 use crate::greeting::{GREETING_BYTES, Greeting, Purpose, refused};
 use crate::roster::{Identity, Member, Roster};
 use crate::secret::{PROOF_BYTES, Side, is_proven, prove};
@@ -122,7 +122,7 @@ pub(crate) async fn connect<B: IoBackend>(
     node: NodeId,
     (member, address): (&Member, SocketAddr),
     shard: ShardId,
-) -> Result<(Link<B>, BytesMut)> {
+) -> LinkResult<(Link<B>, BytesMut)> {
     let error = match call(backend, roster, &roster.me(), address, Purpose::Link(shard)).await {
         Ok(Established { stream, identity, unread, .. })
             if identity.node == Some(node) && identity.directory == member.directory =>
@@ -136,13 +136,17 @@ pub(crate) async fn connect<B: IoBackend>(
                  {}; check its peer address",
                 found.directory, member.directory
             ))
+            .into()
         }
         Err(error) => error,
     };
     let is_in_use = roster.note_unreached(node, address);
     // A refused connection at an address that the node may never have used does not show that its process has
     // exited.
-    Err(if error.code == PROCESS_EXITED && !is_in_use { closed(error.message) } else { error })
+    Err(match error {
+        LinkError::ProcessExited(_) if !is_in_use => closed(Error::from(error).message).into(),
+        _ => error,
+    })
 }
 
 /// An outbound connection after its handshake.
@@ -161,7 +165,7 @@ async fn call<B: IoBackend>(
     me: &Identity,
     address: SocketAddr,
     purpose: Purpose,
-) -> Result<Established<Link<B>>> {
+) -> LinkResult<Established<Link<B>>> {
     roster.check_address(address)?;
     let handshake = async {
         let stream = security::connect(backend, roster, address).await?;
@@ -171,7 +175,7 @@ async fn call<B: IoBackend>(
         Ok(Established { stream, identity, is_replacement, unread })
     };
     let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
-    let late = |_| Err(Error::new(Code::Timeout, format!("the connection to {address} timed out")));
+    let late = |_| Err(Error::new(Code::Timeout, format!("the connection to {address} timed out")).into());
     timeout(backend, limit, handshake).await.unwrap_or_else(late)
 }
 

@@ -1,8 +1,9 @@
 //! The outbound link to one remote shard: a queue, and a task that connects on demand, writes, and reconnects
 //! with exponential backoff. It retries forever.
 
-use crate::connection::{Connection, PROCESS_EXITED, closed};
+use crate::connection::{Connection, LinkError, LinkResult, closed};
 use crate::frame::{self, Heartbeat, RECEIVE_BYTES, ReceivedFrame};
+use crate::greeting::is_still_forming;
 use crate::handshake;
 use crate::links::Links;
 use crate::outgoing::Outgoing;
@@ -145,19 +146,17 @@ impl Link {
                 pause_ms = PEER_BACKOFF_MS_MIN;
                 logged.clear();
             }
+            let is_refused = matches!(error, LinkError::ProcessExited(_));
+            let is_expected = matches!(&error, LinkError::Other(error) if is_still_forming(error));
+            let error = Error::from(error);
             // Repeats of a reason would flood the log.
             if !logged.contains(&error.message) {
-                tracing::warn!(
-                    node = %self.node,
-                    shard = %self.shard,
-                    %error,
-                    "peer connection failed; retrying"
-                );
+                self.log_failure(&error, is_expected);
                 logged.truncate(REASONS_KEPT - 1);
                 logged.push_front(error.message);
             }
             links.handler.on_disconnect(self.node, self.shard, connected_since.is_some());
-            let has_exited = error.code == PROCESS_EXITED && !links.has_inbound_from(self.node);
+            let has_exited = is_refused && !links.has_inbound_from(self.node);
             if has_exited {
                 links.handler.on_process_exit(self.node);
             }
@@ -177,9 +176,17 @@ impl Link {
         }
     }
 
+    fn log_failure(&self, error: &Error, is_expected: bool) {
+        if is_expected {
+            tracing::info!(node = %self.node, shard = %self.shard, %error, "peer connection failed; retrying");
+        } else {
+            tracing::warn!(node = %self.node, shard = %self.shard, %error, "peer connection failed; retrying");
+        }
+    }
+
     /// Runs one connection from its handshake until it fails. Returns `Ok` for a new attempt, after the idle
     /// timeout or at shutdown.
-    async fn run_connection<B: IoBackend>(self: &Rc<Self>, links: &Rc<Links<B>>) -> Result<()> {
+    async fn run_connection<B: IoBackend>(self: &Rc<Self>, links: &Rc<Links<B>>) -> LinkResult<()> {
         let not_a_member = || {
             Error::new(Code::InvalidRequest, format!("node {} is not a member of this cluster", self.node))
         };
@@ -229,7 +236,7 @@ impl Link {
         // A half-close: the last writes still arrive, and then the peer closes its side.
         let _ = connection.stream.shutdown(Shutdown::Write);
         reader.await;
-        written
+        written.map_err(LinkError::Other)
     }
 
     async fn write<B: IoBackend>(

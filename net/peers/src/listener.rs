@@ -2,7 +2,7 @@
 //! the core of its target shard. Unauthenticated connections are limited in number, memory and time.
 
 use crate::audit::PeerAudit;
-use crate::greeting::Purpose;
+use crate::greeting::{Purpose, is_still_forming};
 use crate::handshake;
 use crate::roster::{Identity, Roster};
 use bytes::{Bytes, BytesMut};
@@ -157,7 +157,11 @@ impl<B: IoBackend> PeerListener<B> {
     fn log_rejection(&self, peer: SocketAddr, error: Error) {
         let mut logged = self.logged.borrow_mut();
         if !logged.contains(&error.message) {
-            tracing::warn!(peer = %peer.ip(), %error, "rejected a peer connection");
+            if is_still_forming(&error) {
+                tracing::info!(peer = %peer.ip(), %error, "rejected a peer connection");
+            } else {
+                tracing::warn!(peer = %peer.ip(), %error, "rejected a peer connection");
+            }
             logged.truncate(REASONS_KEPT - 1);
             logged.push_front(error.message);
         }

@@ -1,7 +1,7 @@
 //! Mutual TLS between nodes, and the plaintext connections that a secured node still allows while its cluster
 //! is being secured one node at a time.
 
-use crate::connection::{PROCESS_EXITED, closed};
+use crate::connection::{LinkError, LinkResult, closed};
 use crate::greeting::refused;
 use crate::roster::Roster;
 use crate::secret::Secret;
@@ -93,7 +93,7 @@ pub(crate) async fn connect<B: IoBackend>(
     backend: &B,
     roster: &Roster,
     address: SocketAddr,
-) -> Result<Link<B>> {
+) -> LinkResult<Link<B>> {
     if let Some(security) = roster.security() {
         let socket = connect_socket(backend, address).await?;
         // Boxed to keep its state out of the tasks of plain links.
@@ -103,18 +103,16 @@ pub(crate) async fn connect<B: IoBackend>(
                     closed(format!("the node at {address} closed a TLS connection; {}", reason.message))
                 })?
             }
-            result => return result.map_err(explain),
+            result => return Ok(result.map_err(explain)?),
         }
     }
     Ok(Link::plain(connect_socket(backend, address).await?))
 }
 
-async fn connect_socket<B: IoBackend>(backend: &B, address: SocketAddr) -> Result<B::Stream> {
+async fn connect_socket<B: IoBackend>(backend: &B, address: SocketAddr) -> LinkResult<B::Stream> {
     backend.connect(address).await.map_err(|error| match error.kind() {
-        ErrorKind::ConnectionRefused => {
-            Error::new(PROCESS_EXITED, format!("connection refused at {address}"))
-        }
-        _ => closed(format!("{address}: {error}")),
+        ErrorKind::ConnectionRefused => LinkError::ProcessExited(address),
+        _ => closed(format!("{address}: {error}")).into(),
     })
 }
 

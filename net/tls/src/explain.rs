@@ -1,8 +1,7 @@
 //! Messages for TLS failures, each with its cause and remedy.
 
 use crate::certificate::format_time;
-use crate::tls_error;
-use flumen_model::{Error, UnixMillis};
+use flumen_model::{Code, Error, UnixMillis};
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
 
@@ -24,13 +23,18 @@ pub enum Side {
     Server,
 }
 
-/// Explains an error that the local end, which is `side`, got from rustls.
+/// Explains an error that the local end, which is `side`, got from rustls. A server's refusal of a client's
+/// certificate is a failed login, with [`Code::AuthenticationFailed`]. All others have [`Code::Tls`].
 pub fn explain(error: &rustls::Error, side: Side) -> Error {
     let (local, remote) = match side {
         Side::Client => ("client", "server"),
         Side::Server => ("server", "client"),
     };
-    tls_error(match error {
+    let code = match (error, side) {
+        (rustls::Error::InvalidCertificate(_), Side::Server) => Code::AuthenticationFailed,
+        _ => Code::Tls,
+    };
+    let message = match error {
         rustls::Error::InvalidCertificate(error) => {
             format!("the {remote}'s certificate {}", certificate_problem(error))
         }
@@ -66,12 +70,8 @@ pub fn explain(error: &rustls::Error, side: Side) -> Error {
         other => {
             format!("TLS protocol error: {other}; check that the {remote} and any proxy use TLS 1.2 or 1.3")
         }
-    })
-}
-
-/// Whether a server's error from [`explain`] is the refusal of a client's certificate.
-pub fn is_about_client_certificate(error: &Error) -> bool {
-    error.message.starts_with("the client's certificate")
+    };
+    Error::new(code, message)
 }
 
 /// The rest of a sentence that starts with "the certificate".
@@ -116,22 +116,25 @@ pub(crate) fn certificate_problem(error: &CertificateError) -> String {
              SHA-384 or SHA-512 from a CA with an RSA, P-256, P-384 or P-521 key"
                 .to_owned()
         }
-        // rustls exposes these causes only as an opaque error of its certificate library.
-        CertificateError::Other(other) => match format!("{:?}", other.0).as_str() {
-            "UnsupportedCertVersion" => VERSION_1.to_owned(),
-            "CaUsedAsEndEntity" => CA_AS_LEAF.to_owned(),
-            "EndEntityUsedAsCa" => "is signed by a certificate that is not a CA; reissue the intermediate \
-                with CA:TRUE"
-                .to_owned(),
-            "UnsupportedCriticalExtension" => "or its CA has a critical extension that is not supported, \
-                such as certificatePolicies; reissue it with that extension non-critical"
-                .to_owned(),
-            "NameConstraintViolation" | "UnsupportedNameType" => {
+        // rustls passes these causes on from its certificate library.
+        CertificateError::Other(other) => match other.0.downcast_ref::<webpki::Error>() {
+            Some(webpki::Error::UnsupportedCertVersion) => VERSION_1.to_owned(),
+            Some(webpki::Error::CaUsedAsEndEntity) => CA_AS_LEAF.to_owned(),
+            Some(webpki::Error::EndEntityUsedAsCa) => {
+                "is signed by a certificate that is not a CA; reissue the intermediate with CA:TRUE"
+                    .to_owned()
+            }
+            Some(webpki::Error::UnsupportedCriticalExtension) => {
+                "or its CA has a critical extension that is not supported, such as certificatePolicies; \
+                 reissue it with that extension non-critical"
+                    .to_owned()
+            }
+            Some(webpki::Error::NameConstraintViolation | webpki::Error::UnsupportedNameType) => {
                 "violates a name constraint of its CA, or the CA constrains directory names or URIs, which \
                  is not supported; use another CA"
                     .to_owned()
             }
-            cause => format!("is invalid ({cause}); inspect it with `openssl x509 -text`, and reissue it"),
+            _ => format!("is invalid ({:?}); inspect it with `openssl x509 -text`, and reissue it", other.0),
         },
         other => format!("is invalid ({other}); inspect it with `openssl x509 -text`, and reissue it"),
     }

@@ -20,7 +20,7 @@ mod tests;
 
 pub use certificate::{CertificateInfo, format_time};
 pub use client::client_config;
-pub use explain::{Side, explain, is_about_client_certificate};
+pub use explain::{Side, explain};
 pub use node::{ClientCertificate, NodeFiles, NodeTls};
 pub use pem::Pem;
 pub use provider::{provider, random_bytes};

@@ -91,6 +91,8 @@ pub struct Session {
     notices: VecDeque<Notice>,
     /// A node has reported throttling since the engine last cleared this.
     pub(crate) is_throttled: bool,
+    /// The I/O layer runs in a forked child, where every connection fails.
+    pub(crate) is_forked: bool,
     node: Option<Uuid>,
     shards: u16,
 }
@@ -125,6 +127,7 @@ impl Session {
             probes_when_idle: false,
             notices: VecDeque::new(),
             is_throttled: false,
+            is_forked: false,
             node: None,
             shards: 0,
         })

@@ -8,7 +8,6 @@ use crate::core::moment::{Moment, earlier};
 use crate::core::routes::Lookup;
 use crate::core::session::{Engine, Notice, PROBE_INTERVAL, Session};
 use crate::core::subscriber::open;
-use crate::fork::is_fork_refusal;
 use crate::record::Record;
 use crate::security::is_security_refusal;
 use crate::settings::Settings;
@@ -377,7 +376,7 @@ impl Engine for WorkerEngine {
                     .in_flight
                     .retain(|request| request.place != place || matches!(request.id, RequestId::Call(_))),
                 Notice::Refused(error)
-                    if (is_security_refusal(&error) || is_fork_refusal(&error))
+                    if (is_security_refusal(&error) || self.session.is_forked)
                         && self.acquired.is_empty() =>
                 {
                     self.acquired.push_back(Err(error))

@@ -390,6 +390,8 @@ impl<E: Engines> Reactor<E> {
 
     fn fail(&mut self, token: u64, error: Error, now: Moment) {
         self.remove(token);
-        self.engines.engine(token % E::COUNT).session().lost(SocketId(token / E::COUNT), error, now);
+        let session = self.engines.engine(token % E::COUNT).session();
+        session.is_forked = self.process.check().is_err();
+        session.lost(SocketId(token / E::COUNT), error, now);
     }
 }

@@ -46,7 +46,8 @@ pub async fn read_first_bytes(socket: &impl Stream) -> Option<BytesMut> {
 /// Runs the server's side of another node's handshake, which starts with `first_bytes`.
 ///
 /// # Errors
-/// [`Code::Tls`] if either end rejects the other, and [`Code::Closed`] if the connection ends.
+/// [`Code::AuthenticationFailed`] if this end, as the server, rejects the client's certificate,
+/// [`Code::Tls`] for any other rejection by either end, and [`Code::Closed`] if the connection ends.
 pub async fn accept_tls<B: IoBackend>(
     backend: &B,
     socket: B::Stream,

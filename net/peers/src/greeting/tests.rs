@@ -91,6 +91,8 @@ fn a_cluster_mismatch_names_both_ids_and_a_new_node_may_only_introduce_itself() 
         assert!(error.contains("00000000c1") && error.contains("00000000c2"), "{error}");
     }
     assert!(errors_of(&link(0xc1, 1), &link(0, 0)).iter().all(|error| error.contains("no cluster yet")));
+    assert!(is_still_forming(&link(0xc1, 1).negotiate(&link(0, 0)).unwrap_err()));
+    assert!(!is_still_forming(&link(0xc1, 1).negotiate(&link(0xc2, 1)).unwrap_err()));
     let [one, two] = [0xc1, 0].map(|id| Greeting::new(&identity(id, 0), Purpose::Introduction, [1; 32]));
     assert_eq!((one.negotiate(&two), two.negotiate(&one)), (Ok(1), Ok(1)));
 }

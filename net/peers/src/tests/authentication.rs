@@ -12,7 +12,7 @@ async fn refusal(backend: &MemBackend, caller: &Node<MemBackend>, called: &Node<
     let (id, member) = called.as_member();
     let refused =
         handshake::connect(backend, &caller.roster, id, (&member, member.addresses[0]), SHARD).await;
-    let reason = refused.err().expect("the connection is rejected").message;
+    let reason = refused.err().map(flumen_model::Error::from).expect("the connection is rejected").message;
     caller.links.send(id, SHARD, RAFT_GROUP, [heartbeat(1)]);
     backend.sleep(Duration::from_secs(3)).await;
     assert!(called.recorder.messages.borrow().is_empty() && caller.recorder.disconnects.get() > 0);
@@ -59,12 +59,14 @@ fn a_node_at_another_members_address_is_rejected() {
         let error = handshake::connect(&backend, &one.roster, NodeId(3), (&third, third.addresses[0]), SHARD)
             .await
             .err()
+            .map(flumen_model::Error::from)
             .expect("it is node 2");
         assert!(error.message.starts_with("node 2 with data directory"), "{error}");
         let error =
             handshake::connect(&backend, &one.roster, two.id, (&member, member.addresses[0]), ShardId(9))
                 .await
                 .err()
+                .map(flumen_model::Error::from)
                 .expect("there are two");
         assert!(error.message.contains("no shard 9"), "{error}");
     });

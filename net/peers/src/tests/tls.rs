@@ -62,7 +62,7 @@ async fn link_at(
 ) -> std::result::Result<bool, String> {
     let (id, member) = to.as_member();
     let connected = handshake::connect(backend, &from.roster, id, (&member, address), SHARD).await;
-    connected.map(|(link, _)| link.is_tls()).map_err(|error| error.message)
+    connected.map(|(link, _)| link.is_tls()).map_err(|error| flumen_model::Error::from(error).message)
 }
 
 async fn round_trip(backend: &MemBackend, from: &MemNode, to: &MemNode, request: Bytes) {

@@ -18,7 +18,6 @@ use crate::core::producer::values::{Append, Done, RecordRef};
 use crate::core::routes::Lookup;
 use crate::core::schedule::Schedule;
 use crate::core::session::{Engine, Notice, Session};
-use crate::fork::is_fork_refusal;
 use crate::record::RecordMetadata;
 use crate::security::is_security_refusal;
 use crate::settings::Settings;
@@ -245,7 +244,7 @@ impl ProducerEngine {
             Notice::Down(place) => self.lost(place, now),
             Notice::Refused(error) => {
                 self.refuse_waiting(&error);
-                if is_security_refusal(&error) || is_fork_refusal(&error) {
+                if is_security_refusal(&error) || self.session.is_forked {
                     self.refuse_queues(&error, |queue| queue.in_flight() == 0);
                 }
             }
