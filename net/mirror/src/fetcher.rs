@@ -4,6 +4,7 @@
 mod batches;
 mod broker;
 mod copy;
+mod error;
 mod pacer;
 mod progress;
 mod reader;

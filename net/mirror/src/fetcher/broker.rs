@@ -265,6 +265,7 @@ impl<'a, B: IoBackend> BrokerFetcher<'a, B> {
         frame: &mut BytesMut,
         requested: RequestTime,
     ) -> Result<Vec<usize>> {
+        assert!(self.uncommitted.is_empty(), "a response waits for the commits of the one before it");
         if response.error != 0 && self.session.epoch > 0 {
             // The broker has evicted the session.
             self.session.epoch = 0;

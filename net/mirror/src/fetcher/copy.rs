@@ -2,8 +2,9 @@
 
 use super::batches::{AbortedProducers, next_batch, offset_of};
 use super::broker::not_committed;
+use super::error::{CopyError, CopyResult};
 use super::pacer::Pacer;
-use super::progress::{LOSS, Progress, RequestTime, Route, TombstoneRetention};
+use super::progress::{Progress, RequestTime, Route, TombstoneRetention};
 use crate::source::{check_code, within};
 use crate::{Context, advice};
 use bytes::BytesMut;
@@ -16,7 +17,7 @@ use flumen_io::IoBackend;
 use flumen_kafka::source::FetchedPartition;
 use flumen_model::batch::BatchView;
 use flumen_model::node::transactions::Decision;
-use flumen_model::{Code, Error, Offset, Result};
+use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
@@ -26,6 +27,30 @@ use std::sync::Arc;
 const RECOVERY_GAP_MIN: u64 = OFFSET_STEP / 2;
 /// The bounds of the interval at which the time of the last complete copy is replicated.
 const SYNCED_INTERVAL_MS: (u64, u64) = (10_000, 300_000);
+
+/// What the batches of one fetch response have in common.
+struct ResponseScope {
+    route: Route,
+    requested: RequestTime,
+    /// The source's log start offset.
+    source_start: Offset,
+    /// A response is one snapshot of the source, so only records of earlier responses can miss their
+    /// tombstones.
+    has_earlier_records: bool,
+}
+
+/// What the copy needs to know of a batch, once its bytes are split off the response.
+struct SourceBatch {
+    offsets: Range<Offset>,
+    leader_epoch: i32,
+    has_gaps: bool,
+    is_aborted: bool,
+}
+
+/// Some clients cannot skip the empty batches that Kafka's cleaner leaves, so the copy omits them.
+fn is_stored(batch: &BatchView<'_>) -> bool {
+    if batch.is_control() { Decision::of_marker(batch).is_some() } else { batch.record_count() > 0 }
+}
 
 pub(super) struct PartitionCopy<B: IoBackend> {
     context: Rc<Context<B>>,
@@ -77,12 +102,13 @@ impl<B: IoBackend> PartitionCopy<B> {
         self.progress.borrow().route == Some(route) && !self.context.is_closed.get()
     }
 
-    pub(super) fn fail(&self, error: Error) {
+    pub(super) fn fail(&self, error: impl Into<CopyError>) {
+        let error: CopyError = error.into();
         if self.progress.borrow_mut().fail(error.clone(), self.context.now()) && self.pacer.may_log() {
             tracing::warn!(
                 topic = self.topic,
                 partition = self.number(),
-                error = ?error.message,
+                error = ?error.message(),
                 "a mirrored partition has stopped; `flumen mirror status` shows all"
             );
         }
@@ -97,8 +123,8 @@ impl<B: IoBackend> PartitionCopy<B> {
         self.ended(Code::InvalidBatch, &format!("the source was truncated, and {how}"))
     }
 
-    fn lost(&self, cause: &str) -> Error {
-        Error::new(LOSS, format!("{cause}; {}", advice::skip_or_delete(&self.mirror, &self.topic)))
+    fn lost(&self, cause: &str) -> CopyError {
+        CopyError::Loss(format!("{cause}; {}", advice::skip_or_delete(&self.mirror, &self.topic)))
     }
 
     fn with_log<T>(&self, access: impl FnOnce(&MirrorLog<'_, B>) -> Result<T>) -> Result<T> {
@@ -155,85 +181,109 @@ impl<B: IoBackend> PartitionCopy<B> {
         Err(self.diverged(&format!("ends before offset {offset}")))
     }
 
+    /// Appends the new batches of a fetch response.
     pub(super) async fn apply(
         &self,
         route: Route,
         part: FetchedPartition,
         mut records: BytesMut,
         requested: RequestTime,
-    ) -> Result<()> {
+    ) -> CopyResult<()> {
         if !self.has_route(route) {
             return Ok(());
         }
         check_code(part.error, "Read on the topic")?;
         let source_end = offset_of(part.high_watermark)?;
-        let (start, end) = (offset_of(part.log_start)?.min(source_end), self.partition.log_end());
-        let at_end = |error| {
-            within(format_args!("failed to copy offset {}", self.partition.log_end().max(start)), error)
-        };
-        if !self.continues_source(
-            start..source_end,
-            offset_of(part.last_stable)?,
-            next_batch(&records).map_err(at_end)?,
-        )? {
+        let source_start = offset_of(part.log_start)?.min(source_end);
+        let source_stable = offset_of(part.last_stable)?;
+        let at_end = |error| self.failed_at_end(source_start, error);
+        let first = next_batch(&records).map_err(at_end)?;
+        if !self.continues_source(source_start..source_end, source_stable, first)? {
             return Ok(());
         }
+
+        let end = self.partition.log_end();
+        let has_earlier_records = end > self.partition.log_start();
+        let scope = ResponseScope { route, requested, source_start, has_earlier_records };
         let mut aborted = AbortedProducers::new(part.aborted);
         let mut last_time = requested.wall;
+        // An empty source sends no batch, but the copy must still reach its end.
+        let mut reached = if source_start == source_end { source_end } else { end };
+        while let Some(view) = next_batch(&records).map_err(at_end)? {
+            view.check_crc().map_err(at_end)?;
+            let batch = SourceBatch {
+                offsets: view.base_offset()..view.next_offset(),
+                leader_epoch: view.leader_epoch(),
+                has_gaps: view.has_gaps(),
+                is_aborted: aborted.advance(&view),
+            };
+            if view.max_timestamp().0 >= 0 {
+                last_time = view.max_timestamp();
+            }
+            reached = reached.max(batch.offsets.end);
+            // After an interruption, the response repeats the last copied batch.
+            let is_needed = is_stored(&view) && batch.offsets.end > end;
+            let size = view.total_bytes();
+            let bytes = records.split_to(size);
+            if is_needed && !self.append(&scope, batch, bytes).await? {
+                return Ok(());
+            }
+        }
+        if reached > self.partition.log_end() && !self.skip_to(&scope, reached, last_time).await? {
+            return Ok(());
+        }
+        Ok(self.confirm(requested)?)
+    }
+
+    fn failed_at_end(&self, source_start: Offset, error: Error) -> Error {
+        within(format_args!("failed to copy offset {}", self.partition.log_end().max(source_start)), error)
+    }
+
+    /// Appends one batch. Returns false if it must be fetched again.
+    async fn append(&self, scope: &ResponseScope, batch: SourceBatch, bytes: BytesMut) -> CopyResult<bool> {
         let mirrors = &self.context.shard.jobs().mirrors;
-        let mut reached = if start == source_end { start } else { end };
-        // A response is one snapshot of the source, so only records of earlier responses can miss their
-        // tombstones.
-        let has_earlier_records = end > self.partition.log_start();
-        while let Some(batch) = next_batch(&records).map_err(at_end)? {
-            let offsets = batch.base_offset()..batch.next_offset();
-            let bytes = batch.total_bytes();
-            let is_aborted = aborted.advance(&batch);
-            let has_gaps = batch.has_gaps();
-            let epoch = batch.leader_epoch();
-            // Some clients cannot skip the empty batches that Kafka's cleaner leaves.
-            let has_records = !batch.is_control() && batch.record_count() > 0;
-            let is_stored = has_records || (batch.is_control() && Decision::of_marker(&batch).is_some());
-            batch.check_crc().map_err(at_end)?;
-            last_time = Some(batch.max_timestamp()).filter(|time| time.0 >= 0).unwrap_or(last_time);
-            let batch = records.split_to(bytes);
-            reached = reached.max(offsets.end);
-            if is_stored && offsets.end > end {
-                let is_backlog = self.progress.borrow_mut().take_backlog(offsets.end.0 - offsets.start.0);
-                self.pacer.wait(bytes, is_backlog).await;
-                mirrors.admit(&self.partition, bytes).await.map_err(at_end)?;
-                if !self.has_route(route) {
-                    return Ok(());
-                }
-                if has_earlier_records
-                    && (has_gaps || self.is_compacted_before(offsets.start))
-                    && !self.check_tombstones()?
-                {
-                    return Ok(());
-                }
-                self.prepare(offsets.start, requested)?;
-                self.note_source(epoch, offsets.start)?;
-                mirrors.copy(&self.partition, self.epoch, batch, is_aborted).map_err(
-                    |error| match error.code {
-                        Code::InvalidBatch => self.ended(error.code, &error.message),
-                        _ => error,
-                    },
-                )?;
-                self.progress.borrow_mut().clear_problem();
-            }
+        let Range { start, end } = batch.offsets;
+        let is_backlog = self.progress.borrow_mut().take_backlog(end.0 - start.0);
+        self.pacer.wait(bytes.len(), is_backlog).await;
+        let admitted = mirrors.admit(&self.partition, bytes.len()).await;
+        admitted.map_err(|error| self.failed_at_end(scope.source_start, error))?;
+        if !self.may_continue(scope, start, batch.has_gaps)? {
+            return Ok(false);
         }
-        if reached > self.partition.log_end() {
-            mirrors.admit(&self.partition, 0).await?;
-            if !self.has_route(route) {
-                return Ok(());
-            }
-            if has_earlier_records && self.is_compacted_before(reached) && !self.check_tombstones()? {
-                return Ok(());
-            }
-            self.prepare(reached, requested)?;
-            self.with_log(|log| log.skip_to(reached, last_time))?;
+        self.prepare(start, scope.requested)?;
+        self.note_source(batch.leader_epoch, start)?;
+        let copied = mirrors.copy(&self.partition, self.epoch, bytes, batch.is_aborted);
+        copied.map_err(|error| match error.code {
+            Code::InvalidBatch => self.ended(error.code, &error.message),
+            _ => error,
+        })?;
+        self.progress.borrow_mut().clear_problem();
+        Ok(true)
+    }
+
+    /// Moves the log end past offsets that have no batch to store. Returns false if they must be fetched
+    /// again.
+    async fn skip_to(&self, scope: &ResponseScope, next: Offset, time: UnixMillis) -> CopyResult<bool> {
+        self.context.shard.jobs().mirrors.admit(&self.partition, 0).await?;
+        if !self.may_continue(scope, next, false)? {
+            return Ok(false);
         }
-        self.confirm(requested)
+        self.prepare(next, scope.requested)?;
+        self.with_log(|log| log.skip_to(next, time))?;
+        Ok(true)
+    }
+
+    /// Whether the log may continue at `next`.
+    fn may_continue(&self, scope: &ResponseScope, next: Offset, has_gaps: bool) -> CopyResult<bool> {
+        // The mirror may have been paused or promoted while the caller waited for capacity.
+        if !self.has_route(scope.route) {
+            return Ok(false);
+        }
+        debug_assert!(self.progress.borrow().is_verified, "a copy continues only its own history");
+        if scope.has_earlier_records && (has_gaps || self.is_compacted_before(next)) {
+            return self.check_tombstones();
+        }
+        Ok(true)
     }
 
     /// Takes the bounds and the first batch of a response. Returns whether the source is known to have the
@@ -277,12 +327,14 @@ impl<B: IoBackend> PartitionCopy<B> {
     }
 
     /// Prepares the log for a batch at `next`.
-    fn prepare(&self, next: Offset, requested: RequestTime) -> Result<()> {
+    fn prepare(&self, next: Offset, requested: RequestTime) -> CopyResult<()> {
         let state = self.state()?;
         let end = self.partition.log_end();
         let mut progress = self.progress.borrow_mut();
         if next < end {
-            return Err(self.diverged(&format!("has a batch at offset {next} that overlaps the copy")));
+            return Err(self
+                .diverged(&format!("has a batch at offset {next} that overlaps the copy"))
+                .into());
         }
         let start = progress.source_start;
         let generation = self.link.borrow().generation;
@@ -291,15 +343,12 @@ impl<B: IoBackend> PartitionCopy<B> {
         // empty.
         let has_missed =
             is_overtaken && !progress.may_skip && state.is_some_and(|state| state.log_start == Offset(0));
-        self.with_log(|log| {
+        let continues = self.with_log(|log| {
             if (end == Offset(0) && !has_missed) || (is_overtaken && self.follows_log_start()) {
                 progress.start_at(requested.wall);
                 log.move_log_start(end)?;
-                return log.command(MirrorCommand::Begin {
-                    generation,
-                    log_start: start,
-                    time: requested.wall,
-                });
+                log.command(MirrorCommand::Begin { generation, log_start: start, time: requested.wall })?;
+                return Ok(true);
             }
             if state.is_none() {
                 log.command(MirrorCommand::Begin {
@@ -309,18 +358,22 @@ impl<B: IoBackend> PartitionCopy<B> {
                 })?;
             }
             if !is_overtaken || self.is_gap_of_promotion(end..start) {
-                return Ok(());
+                return Ok(true);
             }
             log.release_committed()?;
             // The markers of the open transactions may be among the deleted records, and new ones must fit
             // the gap.
             if progress.may_skip && end.plus(log.open_transactions() as u64) <= start.min(next) {
-                return log.abort_open(requested.wall);
+                log.abort_open(requested.wall)?;
+                return Ok(true);
             }
-            Err(self.lost(&format!(
-                "the source deleted the offsets from {end} to {start} before they were copied"
-            )))
-        })
+            Ok(false)
+        })?;
+        if continues {
+            return Ok(());
+        }
+        Err(self
+            .lost(&format!("the source deleted the offsets from {end} to {start} before they were copied")))
     }
 
     /// Whether the source was promoted from this log at the start of the range, and has skipped its offsets.
@@ -350,7 +403,7 @@ impl<B: IoBackend> PartitionCopy<B> {
 
     /// Checks that what compaction has removed at the source cannot be the tombstone of a copied record.
     /// Returns false if the fetcher must first read the source's `delete.retention.ms`.
-    fn check_tombstones(&self) -> Result<bool> {
+    fn check_tombstones(&self) -> CopyResult<bool> {
         // A queue only loses finished jobs.
         if self.link.borrow().source_settings.is_queue() {
             return Ok(true);
@@ -372,6 +425,7 @@ impl<B: IoBackend> PartitionCopy<B> {
     }
 
     fn move_log_start(&self, to: Offset) -> Result<()> {
+        debug_assert!(to <= self.partition.log_end(), "the log start offset never passes the copied records");
         if to > self.partition.log_start().max(self.proposed_log_start.get()) {
             self.with_log(|log| log.move_log_start(to))?;
             self.proposed_log_start.set(to);
@@ -414,7 +468,9 @@ impl<B: IoBackend> PartitionCopy<B> {
             if progress.complete.at.0.abs_diff(state.synced_at.0) >= interval {
                 log.command(MirrorCommand::Synced(progress.complete.at))?;
             }
-            if let Some(source_end) = progress.source_end.filter(|_| self.context.has_options()) {
+            if let Some(source_end) = progress.source_end
+                && self.context.has_options()
+            {
                 log.note_source_end(source_end)?;
             }
             if progress.source_end == Some(end) { log.release_committed() } else { Ok(()) }

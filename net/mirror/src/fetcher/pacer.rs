@@ -46,7 +46,11 @@ impl<B: IoBackend> Pacer<B> {
 
     fn is_due(&self, next: &Cell<Mono>, interval: Duration) -> bool {
         let now = self.context.now();
-        (now >= next.get()).then(|| next.set(now.plus(interval))).is_some()
+        let is_due = now >= next.get();
+        if is_due {
+            next.set(now.plus(interval));
+        }
+        is_due
     }
 
     /// Thousands of partitions can stop at once.

@@ -1,8 +1,9 @@
 //! What a leader knows about its source partition. It is not replicated: the next leader finds it out again.
 
+use super::error::CopyError;
 use flumen_engine::mirrored::{Fingerprint, MirroredState};
 use flumen_model::batch::BatchView;
-use flumen_model::{Code, Error, Kind, Mono, Offset, UnixMillis};
+use flumen_model::{Mono, Offset, UnixMillis};
 use flumen_rpc::mirror::CopyReport;
 use std::time::Duration;
 use uuid::Uuid;
@@ -15,9 +16,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const DOUBT_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// A complete copy has no lag for this many times the wait of a fetch at the source.
 const FRESH_WAITS: u32 = 3;
-
-/// The code of a stop that `--accept-loss` can end.
-pub(super) const LOSS: Code = Code::OffsetOutOfRange;
 
 /// Where a partition is fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,7 +56,11 @@ pub(super) struct CatchUp {
 
 impl CatchUp {
     fn confirm(&mut self, end: Offset, bound: Offset, requested: UnixMillis) {
-        let (time, offset) = self.next.filter(|_| end < bound).unwrap_or((requested, bound));
+        let (time, offset) = match self.next {
+            // A busy source keeps moving its bound, so the copy is measured against an earlier one.
+            Some(next) if end < bound => next,
+            _ => (requested, bound),
+        };
         match end >= offset {
             true => (self.at, self.next) = (time, None),
             false => self.next = Some((time, offset)),
@@ -104,7 +106,7 @@ pub(super) struct Progress {
     /// The offsets that the source has added and that are not copied yet. They do not count as backlog.
     growth: u64,
     /// The latest error, and the time of the first.
-    problem: Option<(Error, Mono)>,
+    problem: Option<(CopyError, Mono)>,
     is_stopped: bool,
     retry_at: Mono,
 }
@@ -136,18 +138,17 @@ impl Progress {
     }
 
     /// Returns whether the partition has stopped with this error.
-    pub(super) fn fail(&mut self, error: Error, now: Mono) -> bool {
+    pub(super) fn fail(&mut self, error: CopyError, now: Mono) -> bool {
         self.disconnect();
         let since = self.problem.as_ref().map_or(now, |(_, since)| *since);
-        let stops = !matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
-            || now.since(since) >= STOPPED_AFTER;
+        let stops = !error.is_transient() || now.since(since) >= STOPPED_AFTER;
         self.problem = Some((error, since));
         self.retry_at = if stops { now.plus(RETRY_INTERVAL) } else { now };
         stops && !std::mem::replace(&mut self.is_stopped, true)
     }
 
     pub(super) fn accept_loss(&mut self) {
-        self.may_skip |= self.problem.as_ref().is_some_and(|(error, _)| error.code == LOSS);
+        self.may_skip |= matches!(self.problem, Some((CopyError::Loss(_), _)));
         self.retry_at = Mono::default();
     }
 
@@ -173,8 +174,11 @@ impl Progress {
                 return differs();
             }
             // Leader epochs show a truncation that compaction has hidden.
-            let source = state.source.filter(|_| !is_comparable && self.source_start < last.next_offset);
-            if let Some(source) = source.filter(|source| source.leader_epoch >= 0) {
+            if !is_comparable
+                && self.source_start < last.next_offset
+                && let Some(source) = state.source
+                && source.leader_epoch >= 0
+            {
                 let is_older =
                     |batch: BatchView<'_>| (0..source.leader_epoch).contains(&batch.leader_epoch().into());
                 if source.epoch_start < last.next_offset && theirs.is_some_and(is_older) {
@@ -206,11 +210,16 @@ impl Progress {
 
     /// Whether copying these offsets reduces the lag, as opposed to keeping up with the source.
     pub(super) fn take_backlog(&mut self, offsets: u64) -> bool {
-        self.growth.checked_sub(offsets).map(|left| self.growth = left).is_none()
+        let is_backlog = offsets > self.growth;
+        if !is_backlog {
+            self.growth -= offsets;
+        }
+        is_backlog
     }
 
     /// Records a successful fetch, after which the copy ends at `end`.
     pub(super) fn confirm(&mut self, end: Offset, requested: RequestTime) {
+        assert!(self.is_verified, "only a source with the copy's history confirms it");
         self.confirmed_at = requested.mono;
         self.fetch_wait = requested.wait;
         if end >= self.source_stable {
@@ -229,6 +238,8 @@ impl Progress {
     }
 
     pub(super) fn describe(&self, report: &mut CopyReport, now: Mono, wall: UnixMillis) {
+        debug_assert!(!self.is_stopped || self.problem.is_some(), "a stopped partition has a cause");
+        debug_assert!(!self.is_verified || self.source_end.is_some(), "only a response verifies a copy");
         if report.end == Offset(0) {
             report.log_start = self.source_start;
         }
@@ -241,7 +252,7 @@ impl Progress {
             report.lag_ms = wall.0.saturating_sub(self.complete.at.0).max(0) as u64;
         }
         report.has_open_transaction |= Some(self.source_stable) < self.source_end;
-        report.problem = self.problem.as_ref().map(|(error, _)| error.message.clone());
+        report.problem = self.problem.as_ref().map(|(error, _)| error.message().to_owned());
         report.is_stopped = self.is_stopped;
     }
 }

@@ -37,10 +37,11 @@ impl<'a, B: IoBackend> Scope<'a, B> {
     pub(super) async fn read(context: &Context<B>, client: &'a SourceClient<B>) -> Result<Self> {
         let topics = BTreeSet::from_iter(client.metadata().await?.topics.into_iter().map(|topic| topic.name));
         let mut groups = BTreeSet::new();
-        for broker in client.source.brokers().into_iter().filter(|_| !client.mirror.source.groups.is_empty())
-        {
-            let names = client.groups(broker).await?.into_iter().map(|group| group.name);
-            groups.extend(names.filter(|name| client.matches_group(name)));
+        if !client.mirror.source.groups.is_empty() {
+            for broker in client.source.brokers() {
+                let names = client.groups(broker).await?.into_iter().map(|group| group.name);
+                groups.extend(names.filter(|name| client.matches_group(name)));
+            }
         }
         let view = context.view()?;
         let local = view.topics().map(|topic| topic.name.to_string());

@@ -135,36 +135,11 @@ impl OffsetSync {
         outcome.remarks = missing::notices(&round);
         outcome.warnings.extend(source.coordinators.iter().flatten().map(|warning| (*warning).to_owned()));
         outcome.note(source.coordinators.clone().map(drop));
-        let mut listed = Vec::new();
-        for broker in client.source.brokers().into_iter().filter(|_| !client.mirror.source.groups.is_empty())
-        {
-            match client.groups(broker).await {
-                Ok(groups) => listed.push((broker, groups)),
-                Err(error) => outcome.note(Err(error)),
-            }
-        }
+        let mut listed = list_groups(&client, &mut outcome).await;
+        // Queues come before the selection, because they need the redrive groups, which no pattern matches.
         Box::pin(self.queues.run(&round, &listed, &mut outcome)).await;
         listed.iter_mut().for_each(|(_, groups)| groups.retain(|group| client.matches_group(&group.name)));
-        let all = Vec::from_iter(listed.iter().flat_map(|(_, groups)| groups));
-        let settings = Box::pin(self.settings.run(&round, &all, &mut outcome.warnings)).await;
-        outcome.note(settings);
-        for (broker, groups) in &listed {
-            let copy = async |group: &SourceGroup, found| {
-                outcome.groups.extend(Box::pin(self.copy(&round, group, found)).await)
-            };
-            let result = Box::pin(client.offsets(*broker, groups, round.require_stable, copy)).await;
-            outcome.note(result);
-        }
-        if outcome.failure.is_none() && !listed.is_empty() {
-            let names = BTreeSet::from_iter(all.iter().map(|group| group.name.as_str()));
-            Box::pin(self.look_up_unlisted(&round, &names, &mut outcome)).await;
-            Box::pin(self.deleted.run(&round, &mut outcome)).await;
-            let result = Box::pin(self.local_only.run(&round, &mut outcome)).await;
-            outcome.note(result);
-            if all.is_empty() && outcome.groups.is_empty() {
-                outcome.remarks.push(NO_GROUP_MATCHES.to_owned());
-            }
-        }
+        self.copy_groups(&round, &listed, &mut outcome).await;
         outcome.groups.sort_by(|one, other| {
             (one.status.state, &one.status.name).cmp(&(other.status.state, &other.status.name))
         });
@@ -173,6 +148,35 @@ impl OffsetSync {
             self.latest.replace(outcome.clone());
         }
         Ok(outcome)
+    }
+
+    async fn copy_groups<B: IoBackend>(
+        &self,
+        round: &Round<'_, B>,
+        listed: &[(i32, Vec<SourceGroup>)],
+        outcome: &mut Outcome,
+    ) {
+        let all = Vec::from_iter(listed.iter().flat_map(|(_, groups)| groups));
+        let settings = Box::pin(self.settings.run(round, &all, &mut outcome.warnings)).await;
+        outcome.note(settings);
+        for (broker, groups) in listed {
+            let copy = async |group: &SourceGroup, found| {
+                outcome.groups.extend(Box::pin(self.copy(round, group, found)).await)
+            };
+            let result = Box::pin(round.client.offsets(*broker, groups, round.require_stable, copy)).await;
+            outcome.note(result);
+        }
+        // Only complete listings show that a group is missing at the source.
+        if outcome.failure.is_none() && !listed.is_empty() {
+            let names = BTreeSet::from_iter(all.iter().map(|group| group.name.as_str()));
+            Box::pin(self.look_up_unlisted(round, &names, outcome)).await;
+            Box::pin(self.deleted.run(round, outcome)).await;
+            let result = Box::pin(self.local_only.run(round, outcome)).await;
+            outcome.note(result);
+            if all.is_empty() && outcome.groups.is_empty() {
+                outcome.remarks.push(NO_GROUP_MATCHES.to_owned());
+            }
+        }
     }
 
     /// Copies the known groups that no broker has listed, unless their coordinator confirms that they are
@@ -242,13 +246,9 @@ impl OffsetSync {
                 consumers::copy(round, group, selected, &mut outcome).await?;
             }
             // A queue's own share group has settings too.
-            outcome.topics.extend(
-                round
-                    .topics
-                    .get(group.name.as_str())
-                    .filter(|_| group.protocol == SHARE)
-                    .map(|_| group.name.clone()),
-            );
+            if group.protocol == SHARE && round.topics.contains_key(group.name.as_str()) {
+                outcome.topics.insert(group.name.clone());
+            }
             self.settings.report(&group.name, &mut outcome)
         };
         if let Err(error) = copied.await {
@@ -276,6 +276,24 @@ impl<B: IoBackend> Round<'_, B> {
         let source = self.client.metadata().await?;
         Ok(self.topics.values().all(|topic| source.source_of(topic).is_some()))
     }
+}
+
+/// Each broker's groups.
+async fn list_groups<B: IoBackend>(
+    client: &SourceClient<B>,
+    outcome: &mut Outcome,
+) -> Vec<(i32, Vec<SourceGroup>)> {
+    let mut listed = Vec::new();
+    if client.mirror.source.groups.is_empty() {
+        return listed;
+    }
+    for broker in client.source.brokers() {
+        match client.groups(broker).await {
+            Ok(groups) => listed.push((broker, groups)),
+            Err(error) => outcome.note(Err(error)),
+        }
+    }
+    listed
 }
 
 fn kind_of(group: &SourceGroup) -> GroupKind {

@@ -10,7 +10,7 @@ use crate::Context;
 use crate::api::{Difference, NewMirror, Plan, PlannedTopic, ROWS_MAX};
 use crate::fetcher::next_batch;
 use crate::source::{Connection, check_code, within};
-use flumen_engine::metadata::{Mirror, MirrorSource};
+use flumen_engine::metadata::{MetadataView, Mirror, MirrorSource};
 use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -94,7 +94,9 @@ struct Planner<'a, B: IoBackend> {
 
 impl<'a, B: IoBackend> Planner<'a, B> {
     fn note(&mut self, result: Result<()>) {
-        self.plan.problems.extend(result.err().map(|error| error.message));
+        if let Err(error) = result {
+            self.plan.problems.push(error.message);
+        }
     }
 
     fn differs(&mut self, topic: Option<&str>, text: &str) {
@@ -104,7 +106,9 @@ impl<'a, B: IoBackend> Planner<'a, B> {
         }
         if let Some((known, topic)) = all.iter_mut().find(|known| known.text == text).zip(topic) {
             known.topic_count += 1;
-            known.topics.extend((known.topics.len() < TOPICS_PER_DIFFERENCE).then(|| topic.to_owned()));
+            if known.topics.len() < TOPICS_PER_DIFFERENCE {
+                known.topics.push(topic.to_owned());
+            }
         }
     }
 
@@ -133,12 +137,10 @@ impl<'a, B: IoBackend> Planner<'a, B> {
                     router.call_node(node.id, ShardId(shard), DescribeDrive),
                 )
                 .await;
-                drives.extend(
-                    drive
-                        .into_iter()
-                        .flatten()
-                        .map(|drive| (drive.directory, drive.free_bytes.saturating_sub(drive.full_bytes))),
-                );
+                // Shards can share a drive, which must count once.
+                if let Ok(Ok(drive)) = drive {
+                    drives.insert(drive.directory, drive.free_bytes.saturating_sub(drive.full_bytes));
+                }
             }
             self.plan.bytes_free =
                 drives.values().fold(self.plan.bytes_free, |sum, free| free.saturating_add(sum));
@@ -157,10 +159,9 @@ impl<'a, B: IoBackend> Planner<'a, B> {
                         .entry(&topics[at].name)
                         .or_insert_with(|| vec![0; topics[at].partitions.len()]);
                     for (number, bytes) in sizes {
-                        largest
-                            .get_mut(number as usize)
-                            .into_iter()
-                            .for_each(|known| *known = (bytes.max(0) as u64).max(*known));
+                        if let Some(known) = largest.get_mut(number as usize) {
+                            *known = (bytes.max(0) as u64).max(*known);
+                        }
                     }
                 }
                 Ok(())
@@ -215,6 +216,29 @@ impl<'a, B: IoBackend> Planner<'a, B> {
             bytes,
             is_estimate: size.is_none(),
         });
+        let differences = self.setting_differences(&view, topic, described, bytes)?;
+        differences.iter().for_each(|text| self.differs(name, text));
+        // A topic that cannot be read is still listed with its differences.
+        sampled?;
+        match view.topic(&topic.name) {
+            Some(local) => check_adoption(self.context, self.client, local, topic).await.map(drop),
+            None => self.context.controller()?.validate_new_topic(
+                &topic.name,
+                topic.partitions.len() as u32,
+                -1,
+                [],
+            ),
+        }
+    }
+
+    /// How the copy of a topic with this many bytes will behave differently from its source.
+    fn setting_differences(
+        &self,
+        view: &MetadataView,
+        topic: &SourceTopic,
+        described: SourceSettings,
+        bytes: u64,
+    ) -> Result<Vec<String>> {
         let (settings, mut differences) = translate(described)?;
         let replicas = self.replicas()?;
         if let Some(other) = topic.partitions.iter().find(|partition| partition.replicas as u64 != replicas) {
@@ -246,17 +270,7 @@ impl<'a, B: IoBackend> Planner<'a, B> {
         if let Some(local) = view.topic(&topic.name) {
             differences.extend(adopted(&local.settings, &settings)?.1);
         }
-        differences.iter().for_each(|text| self.differs(name, text));
-        sampled?;
-        match view.topic(&topic.name) {
-            Some(local) => check_adoption(self.context, self.client, local, topic).await.map(drop),
-            None => self.context.controller()?.validate_new_topic(
-                &topic.name,
-                topic.partitions.len() as u32,
-                -1,
-                [],
-            ),
-        }
+        Ok(differences)
     }
 
     /// Reads the oldest batches of a few partitions, and extrapolates the topic's size.

@@ -123,7 +123,9 @@ pub(super) async fn promote<B: IoBackend>(
     for (topic, link) in topics.iter().filter_map(|topic| Some((topic, topic.active_link()?))) {
         let is_complete =
             checked.as_ref().is_ok_and(|ready| !ready.blockers.contains_key(topic.name.as_str()));
-        with_loss.extend((!is_complete).then(|| topic.name.to_string()));
+        if !is_complete {
+            with_loss.push(topic.name.to_string());
+        }
         let phase = if is_complete { LinkPhase::Promoting } else { LinkPhase::PromotingWithLoss };
         context
             .change(MirrorChange::Link(

@@ -103,8 +103,11 @@ impl SecuritySync {
                 advice::command("mirror adopt", &[&mirror.name], "")
             ));
         }
+        if !mirror.options.follows_acls {
+            return Ok(notices);
+        }
         let all = Vec::from_iter(view.security().acls(&AclFilter::default()));
-        for name in topics.iter().map(|topic| topic.name.as_str()).filter(|_| mirror.options.follows_acls) {
+        for name in topics.iter().map(|topic| topic.name.as_str()) {
             if !name.starts_with(DEAD_LETTER_PREFIX) && !acls::allows_writing(&all, name) {
                 notices.push(format!(
                     "{name}: only super users may write to it here; if --follow-acls has copied the \

@@ -51,7 +51,9 @@ pub(super) fn translate((error, source): SourceSettings) -> Result<(TopicSetting
             || (key == "segment.bytes" && !is_default)
             || (is_queue && key.starts_with("queue") && !(*is_default && NEED_FEATURE.contains(&key)));
         if !is_copied {
-            treatment(key, value).filter(|_| !is_default).into_iter().for_each(differs);
+            if !is_default && let Some(text) = treatment(key, value) {
+                differs(text);
+            }
         } else if let Err(error) = settings.set(key, local) {
             differs(&format!("it is not copied: {:.200}", error.message));
         }

@@ -228,17 +228,25 @@ pub(super) async fn of<B: IoBackend>(manager: &Manager<B>) -> Result<MirrorStatu
         let failure = sync.failure.borrow().clone().or(offsets.failure.clone());
         blockers.extend(failure.clone());
         blockers.extend(sync.problems.borrow().iter().map(|(topic, cause)| format!("{topic}: {cause}")));
-        blockers.extend(group_blockers(GroupState::Failed).filter(|_| failure.is_none()));
+        if failure.is_none() {
+            blockers.extend(group_blockers(GroupState::Failed));
+        }
         warnings.extend(offsets.losses().chain(offsets.warnings.clone()).chain(manager.security.warnings()));
     }
     let errors = blockers.len() as u64;
-    blockers.extend((state == State::Paused).then(|| paused(&mirror.name)));
+    if state == State::Paused {
+        blockers.push(paused(&mirror.name));
+    }
     blockers.extend(topics.iter().filter_map(|topic| topic.blocker.clone()));
-    blockers.extend(group_blockers(GroupState::Active).filter(|_| state == State::Mirroring));
+    if state == State::Mirroring {
+        blockers.extend(group_blockers(GroupState::Active));
+    }
     // While a topic lags, so do its groups.
     if blockers.is_empty() && state == State::Mirroring {
         blockers.extend(group_blockers(GroupState::Behind));
-        blockers.extend((!offsets.is_read).then(|| "the source's groups are not read yet; retry".to_owned()));
+        if !offsets.is_read {
+            blockers.push("the source's groups are not read yet; retry".to_owned());
+        }
     }
     let lag = progress.lag_records.filter(|_| progress.state == State::Mirroring);
     let groups = || offsets.groups.iter().map(|group| &group.status);

@@ -57,53 +57,74 @@ pub(super) async fn step<B: IoBackend>(
     result.partitions = all.len() as u64;
     result.done = 1.0;
     for (at, &(topic, number)) in all.iter().enumerate().skip(first) {
-        let mut offsets =
-            from.offsets.filter(|_| (topic.name.as_str(), number) == (&from.topic, from.partition));
-        let compared = async {
-            let Some(pair) = PartitionPair::of(context, &client, &source, topic, number) else {
-                let cause = match source.topic(topic.name.as_str()) {
-                    Some(_) => "the source has recreated this topic, and its new records are not copied",
-                    None => "the source no longer has this topic",
-                };
-                return Ok((number == 0).then(|| cause.to_owned()));
-            };
-            while offsets.is_none_or(|[_, next, end]| next < end) {
-                if context.now() >= deadline && (at > first || offsets != from.offsets) {
-                    result.next =
-                        Some(VerifyPosition { topic: topic.name.to_string(), partition: number, offsets });
-                    break;
-                }
-                let difference;
-                (offsets, difference) = match offsets {
-                    None => Box::pin(compare_bounds(&pair))
-                        .await
-                        .map(|(range, difference)| (Some([range.0.0, range.0.0, range.1.0]), difference))?,
-                    Some([start, next, end]) => {
-                        let (next, records, difference) =
-                            Box::pin(pair.compare(Offset(next)..Offset(end))).await?;
-                        result.records += records;
-                        (Some([start, if difference.is_some() { end } else { next.0 }, end]), difference)
-                    }
-                };
-                result
-                    .differences
-                    .extend(difference.map(|difference| format!("{}/{number}: {difference}", topic.name)));
+        let Some(pair) = PartitionPair::of(context, &client, &source, topic, number) else {
+            if number == 0 {
+                result.differences.push(missing_topic(&source, topic));
             }
-            Ok(None)
+            continue;
         };
+        let is_resumed = topic.name.as_str() == from.topic && number == from.partition;
+        let offsets = if is_resumed { from.offsets } else { None };
+        // A step always advances, even if it is late from its start.
+        let must_stop = |offsets| context.now() >= deadline && (at > first || offsets != from.offsets);
         let failed =
             |error| refusal(within(format_args!("failed to compare {}/{number}", topic.name), error).message);
-        let of_topic = compared.await.map_err(failed)?;
-        result.differences.extend(of_topic.map(|difference| format!("{}: {difference}", topic.name)));
-        if result.next.is_some() {
-            let part = offsets.map_or(0.0, |[start, next, end]| {
-                next.saturating_sub(start) as f64 / end.saturating_sub(start).max(1) as f64
-            });
-            result.done = (at as f64 + part) / all.len() as f64;
+        compare_partition(&pair, offsets, must_stop, &mut result).await.map_err(failed)?;
+        if let Some(next) = &result.next {
+            result.done = (at as f64 + fraction_done(next)) / all.len() as f64;
             break;
         }
     }
     Ok(result)
+}
+
+fn missing_topic(source: &SourceView, topic: &Topic) -> String {
+    let cause = match source.topic(topic.name.as_str()) {
+        Some(_) => "the source has recreated this topic, and its new records are not copied",
+        None => "the source no longer has this topic",
+    };
+    format!("{}: {cause}", topic.name)
+}
+
+/// The part of its partition that is compared at a position.
+fn fraction_done(position: &VerifyPosition) -> f64 {
+    let Some([start, next, end]) = position.offsets else { return 0.0 };
+    next.saturating_sub(start) as f64 / end.saturating_sub(start).max(1) as f64
+}
+
+/// Compares a partition from [`VerifyPosition::offsets`] on. If it must stop early, it sets `result.next`.
+async fn compare_partition<B: IoBackend>(
+    pair: &PartitionPair<'_, B>,
+    mut offsets: Option<[u64; 3]>,
+    must_stop: impl Fn(Option<[u64; 3]>) -> bool,
+    result: &mut Verification,
+) -> Result<()> {
+    let topic = &pair.topic.name;
+    let partition = pair.number.0;
+    while offsets.is_none_or(|[_, next, end]| next < end) {
+        if must_stop(offsets) {
+            result.next = Some(VerifyPosition { topic: topic.to_string(), partition, offsets });
+            break;
+        }
+        let difference = match offsets {
+            None => {
+                let ((start, end), difference) = Box::pin(compare_bounds(pair)).await?;
+                offsets = Some([start.0, start.0, end.0]);
+                difference
+            }
+            Some([start, next, end]) => {
+                let (next, records, difference) = Box::pin(pair.compare(Offset(next)..Offset(end))).await?;
+                result.records += records;
+                // Only the first record that differs is reported.
+                offsets = Some([start, if difference.is_some() { end } else { next.0 }, end]);
+                difference
+            }
+        };
+        if let Some(difference) = difference {
+            result.differences.push(format!("{topic}/{partition}: {difference}"));
+        }
+    }
+    Ok(())
 }
 
 /// Runs a round, and returns what still differs in the topics, their settings and the groups.
@@ -189,7 +210,9 @@ async fn compare_bounds<B: IoBackend>(
     let start = bound(Bound::Start).await?;
     let stable = bound(Bound::Stable).await?;
     let end = bound(Bound::End).await?;
-    if let Some(link) = topic.link.as_ref().filter(|_| topic.active_link().is_none()) {
+    if let Some(link) = topic.link.as_ref()
+        && topic.active_link().is_none()
+    {
         let promoted = link.end_of(pair.number);
         let difference = (end != promoted)
             .then(|| format!("it was promoted at offset {promoted}, but the source ends at {end}"));

@@ -73,36 +73,49 @@ pub(super) async fn copy<B: IoBackend>(
         );
     }
     if !offsets.is_empty() {
-        // A native subscription has no protocol, and must not start to expire.
-        let is_native = group.protocol.is_empty() && check_name("group", &group.name).is_ok();
-        let commit = CommitOffsets {
-            group: group.name.clone(),
-            generation: -1,
-            member: String::new(),
-            instance: None,
-            is_native,
-            offsets,
-        };
-        match router.call_coordinator(commit).await {
-            Err(error)
-                if matches!(
-                    error.code,
-                    Code::UnknownMember | Code::GroupNotEmpty | Code::RebalanceInProgress
-                ) =>
-            {
-                if is_needed {
-                    return Err(has_members());
-                }
-                outcome.set(GroupState::Local);
-                outcome.note(
-                    "it has members in this cluster, and keeps their offsets, which are behind the source's"
-                        .to_owned(),
-                );
-            }
-            result => result?,
-        }
+        commit(round, group, offsets, is_needed, outcome).await?;
     }
     drop_deleted(round, &group.name, deleted.into_iter(), outcome).await
+}
+
+/// Members in this cluster block the commit. That is an error only if it `is_needed`: the group has not
+/// committed one of the partitions here.
+async fn commit<B: IoBackend>(
+    round: &Round<'_, B>,
+    group: &SourceGroup,
+    offsets: Vec<Entry>,
+    is_needed: bool,
+    outcome: &mut GroupOutcome,
+) -> Result<()> {
+    // A native subscription has no protocol, and must not start to expire.
+    let is_native = group.protocol.is_empty() && check_name("group", &group.name).is_ok();
+    let commit = CommitOffsets {
+        group: group.name.clone(),
+        generation: -1,
+        member: String::new(),
+        instance: None,
+        is_native,
+        offsets,
+    };
+    match round.context.router()?.call_coordinator(commit).await {
+        Err(error)
+            if matches!(
+                error.code,
+                Code::UnknownMember | Code::GroupNotEmpty | Code::RebalanceInProgress
+            ) =>
+        {
+            if is_needed {
+                return Err(has_members());
+            }
+            outcome.set(GroupState::Local);
+            outcome.note(
+                "it has members in this cluster, and keeps their offsets, which are behind the source's"
+                    .to_owned(),
+            );
+        }
+        result => result?,
+    }
+    Ok(())
 }
 
 /// Handles the copied offsets that a group no longer has at the source.

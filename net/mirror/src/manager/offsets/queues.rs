@@ -118,20 +118,25 @@ impl QueueSync {
             round.context.now(),
             outcome,
         );
-        if skipped > 0 && outcome.loss.is_none() {
-            outcome.loss = Some(format!(
-                "its workers skip {skipped} jobs that were accepted or cancelled only in this cluster; to \
-                 get them, before the promotion {}",
-                advice::delete(name)
-            ));
-        }
-        if jobs > 0 && outcome.status.state != GroupState::Local {
-            outcome.note(format!(
-                "its workers get the {jobs} jobs from the first unfinished one on, even those among them \
-                 that are finished, unless both clusters run 0.1.3"
-            ));
-        }
+        report_jobs(name, skipped, jobs, outcome);
         Ok(())
+    }
+}
+
+/// Reports the jobs that a queue's workers would skip after a promotion, and those that they may repeat.
+fn report_jobs(name: &str, skipped: u64, jobs: u64, outcome: &mut GroupOutcome) {
+    if skipped > 0 && outcome.loss.is_none() {
+        outcome.loss = Some(format!(
+            "its workers skip {skipped} jobs that were accepted or cancelled only in this cluster; to \
+             get them, before the promotion {}",
+            advice::delete(name)
+        ));
+    }
+    if jobs > 0 && outcome.status.state != GroupState::Local {
+        outcome.note(format!(
+            "its workers get the {jobs} jobs from the first unfinished one on, even those among them \
+             that are finished, unless both clusters run 0.1.3"
+        ));
     }
 }
 

@@ -64,6 +64,19 @@ pub(super) async fn copy<B: IoBackend>(
         outcome.note("it has members in this cluster, and keeps their start offsets".to_owned());
         return if is_needed { Err(has_members()) } else { Ok(()) };
     }
+    reset_starts(round, group, offsets, &starts, common, outcome).await
+}
+
+/// Sets the start offsets of a group that has no members in this cluster.
+async fn reset_starts<B: IoBackend>(
+    round: &Round<'_, B>,
+    group: &str,
+    offsets: &Offsets,
+    starts: &BTreeMap<RaftGroupId, Offset>,
+    common: &mut BTreeMap<RaftGroupId, Offset>,
+    outcome: &mut GroupOutcome,
+) -> Result<()> {
+    let router = round.context.router()?;
     let topics = Vec::from_iter(BTreeSet::from_iter(offsets.values().map(|entry| entry.topic)));
     router
         .call_coordinator(AlterShareGroup { group: group.to_owned(), change: ShareChange::AddTopics(topics) })

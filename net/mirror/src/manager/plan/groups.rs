@@ -89,9 +89,9 @@ impl<B: IoBackend> Planner<'_, B> {
                 }
                 _ => {}
             }
-            self.plan
-                .groups
-                .extend((self.plan.groups.len() < ROWS_MAX).then(|| format!("{:.255}", group.name)));
+            if self.plan.groups.len() < ROWS_MAX {
+                self.plan.groups.push(format!("{:.255}", group.name));
+            }
         }
         let check = async |group: &SourceGroup, found: GroupOffsets| {
             let local = local.get(group.name.as_str());

@@ -107,7 +107,10 @@ pub(super) async fn claim<B: IoBackend>(
     mirror: MirrorId,
     digests: &[u64],
 ) -> Result<()> {
-    for some in digests.chunks(DIGESTS_PER_CHANGE).filter(|_| context.has_options()) {
+    if !context.has_options() {
+        return Ok(());
+    }
+    for some in digests.chunks(DIGESTS_PER_CHANGE) {
         context.change(MirrorChange::Entries(mirror, some.to_vec(), Vec::new())).await?;
     }
     Ok(())

@@ -44,7 +44,9 @@ pub(super) async fn follow<B: IoBackend>(
                 let remark =
                     if is_kept { " (--all keeps it: it covers a topic that is not mirrored)" } else { "" };
                 report.add_local(digest, is_at_source, || format!("ACL `{}`{remark}", acls::describe(acl)));
-                report.kept.extend(is_kept.then_some(digest));
+                if is_kept {
+                    report.kept.insert(digest);
+                }
             }
             pacer.pause().await;
         }
