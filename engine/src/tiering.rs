@@ -39,7 +39,7 @@ pub use health::StoreHealth;
 pub use history::claim_problem;
 pub use reader::RemoteReader;
 pub use restore::{RestoredTopic, Restores};
-pub use store::{LIST_NAMES_MAX, NodeStore, ObjectStore, Progress, StoreClient, StoreFuture};
+pub use store::{LIST_NAMES_MAX, NodeStore, ObjectStore, Progress, StoreClient, StoreError, StoreFuture};
 pub use traffic::RequestCounts;
 
 use crate::Partition;

@@ -61,13 +61,9 @@ impl ArchivedTopic {
             let folder = keys::topic(cluster, name, id);
             let partitions =
                 Vec::from_iter(client.folders(&folder).await?.iter().filter_map(|name| name.parse().ok()));
-            all.extend((!partitions.is_empty()).then_some(ArchivedTopic {
-                cluster,
-                id,
-                folder,
-                partitions,
-                history: None,
-            }));
+            if !partitions.is_empty() {
+                all.push(ArchivedTopic { cluster, id, folder, partitions, history: None });
+            }
         }
         Ok(all)
     }

@@ -86,7 +86,8 @@ impl Findings {
             let range = object.base.max(start)..partition.remote().local_part(&object).start;
             match lost.last_mut() {
                 Some(last) if last.end == range.start => last.end = range.end,
-                _ => lost.extend((!range.is_empty()).then_some(range)),
+                _ if range.is_empty() => {}
+                _ => lost.push(range),
             }
         }
         lost
@@ -153,10 +154,14 @@ impl<B: IoBackend> Audit<'_, B> {
                     && (depth == Depth::Name || is_complete(client, keys, object, depth).await?)
                 {
                     findings.intact += 1;
-                    findings.recovered.extend(has_note.then_some(object));
+                    if has_note {
+                        findings.recovered.push(*object);
+                    }
                 } else if object.end > partition.log_start() {
                     findings.bad.push(*object);
-                    findings.newly_corrupt.extend((inventory.has(object) && !has_note).then_some(object));
+                    if inventory.has(object) && !has_note {
+                        findings.newly_corrupt.push(*object);
+                    }
                 }
             }
             context.shard.backend.yield_now().await;

@@ -56,7 +56,7 @@ pub(super) async fn sweep<B: IoBackend>(
         None => Manifest::default(),
     };
     let names = client.list(&keys.data, cursor).await?;
-    let mut next = names.last().filter(|_| names.len() == LIST_NAMES_MAX).cloned();
+    let mut next = if names.len() == LIST_NAMES_MAX { names.last().cloned() } else { None };
     let mut garbage = Vec::new();
     let gap = first_offset_in(Term(committed.term));
     let mut stranded = 0;
@@ -97,6 +97,10 @@ pub(super) async fn sweep<B: IoBackend>(
             "objects from before a data loss have returned too late, and are not served; see docs/tiering.md"
         );
     }
+    debug_assert!(
+        garbage.iter().all(|(name, _)| name.stamp <= committed),
+        "an object that a later manifest may list is never deleted"
+    );
     delete_own(context, &client, &keys.data, garbage).await.map(|()| next)
 }
 

@@ -93,11 +93,15 @@ impl<'a, B: IoBackend> Inventory<'a, B> {
                 .scan(history, object.base..object.end, Origin::Superseded, Stamp::default()..=stamp)
                 .await?
             {
-                filled.extend((at < found.base).then(|| Extent::hole(at..found.base, object.max_timestamp)));
+                if at < found.base {
+                    filled.push(Extent::hole(at..found.base, object.max_timestamp));
+                }
                 filled.push(found);
                 at = found.end;
             }
-            filled.extend((at < object.end).then(|| Extent::hole(at..object.end, object.max_timestamp)));
+            if at < object.end {
+                filled.push(Extent::hole(at..object.end, object.max_timestamp));
+            }
         }
         Ok(filled)
     }

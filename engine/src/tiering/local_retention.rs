@@ -97,10 +97,18 @@ impl<B: IoBackend> LocalRetention<B> {
         let catalog = Catalog::of(&self.context, &self.partition);
         let mut from = self.partition.remote().local_start();
         let to = self.due(auditor).unwrap_or(from);
+        assert!(to <= self.partition.remote().end().max(from), "only uploaded records are deleted locally");
+        assert!(
+            to <= self.partition.high_watermark().max(from),
+            "only committed records are deleted locally"
+        );
         let mut bytes_left = BYTES_MAX;
         for _ in 0..OBJECTS_MAX {
             let next = self.context.wait(|| catalog.find(from, |_| true)).await?;
-            let Some(object) = next.filter(|_| from < to && bytes_left > 0) else { break };
+            let Some(object) = next else { break };
+            if from >= to || bytes_left == 0 {
+                break;
+            }
             if !is_complete(&client, &keys, &object, Depth::Records(from, to)).await? {
                 auditor.suspect(object.name);
                 return Err(client.error(

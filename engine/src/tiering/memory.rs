@@ -37,6 +37,7 @@ impl MemoryPool {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.0.0.bytes.fetch_sub(self.1, Relaxed);
+        let used = self.0.0.bytes.fetch_sub(self.1, Relaxed);
+        debug_assert!(used >= self.1, "a pool counts each reservation until it is dropped");
     }
 }

@@ -85,15 +85,23 @@ impl ObjectBuilder {
             let last = self.blocks.len() - 1;
             self.parts[last].extend_from_slice(bytes);
             let block = &mut self.blocks[last];
-            (block.end, block.max_timestamp) =
-                (batch.next_offset(), block.max_timestamp.max(batch.max_timestamp()));
-            (block.bytes, block.crc) =
-                (block.bytes + bytes.len() as u32, crc32c::crc32c_append(block.crc, bytes));
+            block.end = batch.next_offset();
+            block.max_timestamp = block.max_timestamp.max(batch.max_timestamp());
+            block.bytes += bytes.len() as u32;
+            block.crc = crc32c::crc32c_append(block.crc, bytes);
         }
     }
 
     /// The object's extent and its bytes; `None` without a batch.
     pub(super) fn finish(self, name: ObjectName) -> Option<(Extent, Vec<Bytes>)> {
+        debug_assert!(
+            self.blocks.iter().map(|block| block.bytes as usize).eq(self.parts.iter().map(BytesMut::len)),
+            "the index describes the bytes that are uploaded"
+        );
+        debug_assert!(
+            self.blocks.is_sorted_by(|one, next| one.range().end == next.range().start),
+            "the blocks of an object are consecutive"
+        );
         let end = self.end();
         let end_position = self.bytes() as u64;
         let max_timestamp = self.blocks.iter().map(|block| block.max_timestamp).max()?;

@@ -98,6 +98,7 @@ impl<'a, B: IoBackend> Publication<'a, B> {
     /// Drops the expired objects, and adds one of about `bytes`, or else the one that the last attempt has
     /// left.
     pub(super) async fn extend(self, bytes: Option<usize>) -> Result<()> {
+        // An unmounted directory accepts writes, and would hide them once the store is mounted again.
         self.client.check_marker().await?;
         let catalog = Catalog::of(self.context, self.partition);
         let remote = self.partition.remote();
@@ -107,12 +108,16 @@ impl<'a, B: IoBackend> Publication<'a, B> {
         uploaded.update(|old| {
             old.filter(|old| old.base == remote.end() && old.name.stamp > remote.state().stamp)
         });
-        if let Some(bytes) = bytes.filter(|_| uploaded.get().is_none()) {
+        if let Some(bytes) = bytes
+            && uploaded.get().is_none()
+        {
             uploaded.set(self.upload(remote.end()..self.partition.last_stable_offset(), bytes).await?);
         }
         remote.check_leads(self.term)?;
         manifest.extents.retain(|extent| extent.end > self.partition.log_start());
-        uploaded.get().inspect(|object| manifest.push(*object));
+        if let Some(object) = uploaded.get() {
+            manifest.push(object);
+        }
         self.publish(manifest, Offset(0)).await
     }
 
@@ -141,14 +146,19 @@ impl<'a, B: IoBackend> Publication<'a, B> {
 
     /// The extents that replace a bad object, with the local records from an offset on.
     async fn upload_again(&self, object: &Extent, mut from: Offset) -> Result<Vec<Extent>> {
-        // The part before keeps the old name, under which an operator can put it back.
-        let mut extents = Vec::from_iter((from > object.base).then_some(Extent { end: from, ..*object }));
+        let mut extents = Vec::new();
+        if from > object.base {
+            // The part before keeps the old name, under which an operator can put it back.
+            extents.push(Extent { end: from, ..*object });
+        }
         let end = object.end.min(self.partition.last_stable_offset());
         while let Some(new) = self.upload(from..end, self.context.shard.limits.tiering_object_bytes).await? {
             extents.push(new);
             from = new.end;
         }
-        extents.extend((from < object.end).then(|| Extent::hole(from..object.end, object.max_timestamp)));
+        if from < object.end {
+            extents.push(Extent::hole(from..object.end, object.max_timestamp));
+        }
         Ok(extents)
     }
 
@@ -162,7 +172,7 @@ impl<'a, B: IoBackend> Publication<'a, B> {
         self.commit(TierCommand::Publish(self.state(None, Offset(0)))).await
     }
 
-    async fn upload(&self, Range { start, end }: Range<Offset>, bytes: usize) -> Result<Option<Extent>> {
+    async fn delete_uncertain_object(&self) {
         if let Some(old) = self.left.uncertain.take() {
             // Uploads continue while deletions fail. The sweep finds what stays.
             let _ = delete_own(
@@ -173,6 +183,10 @@ impl<'a, B: IoBackend> Publication<'a, B> {
             )
             .await;
         }
+    }
+
+    async fn upload(&self, Range { start, end }: Range<Offset>, bytes: usize) -> Result<Option<Extent>> {
+        self.delete_uncertain_object().await;
         let partition = self.partition;
         let Context { shard, disk_budget, .. } = &**self.context;
         let _memory = self.context.upload_memory(bytes).await;
@@ -233,6 +247,11 @@ impl<'a, B: IoBackend> Publication<'a, B> {
         {
             self.client.put(&self.keys.extent(&extent), vec![page.encode(extent.name)]).await?;
         }
+        assert!(local_start <= manifest.end(), "the store has the records that the replicas delete");
+        debug_assert!(
+            manifest.extents.is_sorted_by(|one, next| one.end == next.base),
+            "the extents of a manifest are consecutive"
+        );
         let summary = ManifestSummary {
             name: self.new_name(),
             log_start,
@@ -245,6 +264,8 @@ impl<'a, B: IoBackend> Publication<'a, B> {
         let bytes = manifest.encode(summary.name);
         partition.remote().check_leads(self.term)?;
         self.client.put(&self.keys.manifest(summary.name), vec![bytes.clone()]).await?;
+        // The store may have been unmounted since the attempt began. The commit lets replicas delete their
+        // records, so it must not name objects that went elsewhere.
         self.client.check_marker().await?;
         context.cache.insert(
             (partition.raft_group(), summary.name, None),
@@ -253,7 +274,9 @@ impl<'a, B: IoBackend> Publication<'a, B> {
             context.shard.backend.now(),
         );
         self.commit(TierCommand::Publish(self.state(Some(summary), local_start))).await?;
-        catalog.summary.inspect(|old| context.cache.release((partition.raft_group(), old.name, None)));
+        if let Some(old) = catalog.summary {
+            context.cache.release((partition.raft_group(), old.name, None));
+        }
         Ok(())
     }
 

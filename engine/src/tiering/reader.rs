@@ -96,7 +96,9 @@ impl<B: IoBackend> RemoteReader<B> {
             let now = self.0.shard.backend.now();
             let window = self.0.paces.window(partition.raft_group(), block.clone(), cost, now);
             let _ = self.read_ahead(partition, block.end, window);
-            if let Some(entry) = entry.filter(|_| taken.end == bytes.len()) {
+            if let Some(entry) = entry
+                && taken.end == bytes.len()
+            {
                 self.0.cache.release(entry);
             }
         }

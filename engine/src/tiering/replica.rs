@@ -154,7 +154,7 @@ impl<B: IoBackend> TieredReplica<B> {
         let alone = self.is_alone().then(|| shared_store::PROBLEM.to_owned());
         let is_detached = self.context.claim().state == ClaimState::Detached;
         let remote = self.partition.remote();
-        let upload = self.problem(|_| true).or(alone).filter(|_| !is_detached);
+        let upload = if is_detached { None } else { self.problem(|_| true).or(alone) };
         let loss = self.auditor.loss().map(|error| error.message);
         let cut_off = || self.is_unreadable().then(|| "its leader cannot use the object store".to_owned());
         let read = self
@@ -254,19 +254,20 @@ impl<B: IoBackend> TieredReplica<B> {
         let leadership = self.leadership.borrow();
         let remote = partition.remote();
         let Conditions { term, state: claim_state, .. } = &leadership.conditions;
-        remote
-            .check_leads(*term)
-            .ok()
-            .filter(|()| leadership.conditions == self.conditions() && !self.context.shard.is_closing())?;
+        if remote.check_leads(*term).is_err()
+            || leadership.conditions != self.conditions()
+            || self.context.shard.is_closing()
+        {
+            return None;
+        }
         let topic = view.topic_by_id(partition.topic())?;
         let state = remote.state();
         let is_used = topic.settings.is_tiered() || state.manifest.is_some();
         if is_used && topic.settings.deletes_remote_records() && view.version() > state.metadata_version {
             return Some(vec![Work::Disable]);
         } else if !claim_state.writes() {
-            return Some(Vec::from_iter(
-                (*claim_state == ClaimState::Outranked && remote.awaits_adoption()).then_some(Work::Adopt),
-            ));
+            let must_adopt = *claim_state == ClaimState::Outranked && remote.awaits_adoption();
+            return Some(if must_adopt { vec![Work::Adopt] } else { Vec::new() });
         } else if is_used && (!leadership.has_adopted || remote.awaits_adoption()) {
             return Some(vec![Work::Adopt]);
         } else if is_used && partition.compaction_order().is_some() {
@@ -336,6 +337,7 @@ impl<B: IoBackend> TieredReplica<B> {
     }
 
     fn begin(&self) -> Result<Publication<'_, B>> {
+        assert!(self.has_task.get(), "only the one task of a replica publishes");
         let leadership = self.leadership.borrow();
         Publication::begin(
             &self.context,
@@ -369,16 +371,7 @@ impl<B: IoBackend> TieredReplica<B> {
                 let to = self.local.confirm(&self.auditor).await?;
                 self.begin()?.move_local_start(to).await?;
             }
-            Work::Upload => {
-                let end = partition.remote().end();
-                let stable = partition.last_stable_offset();
-                let bytes = (self.pending_bytes() as usize + BACKFILL_CHUNK_BYTES)
-                    .min(context.shard.limits.tiering_object_bytes);
-                Box::pin(self.begin()?.extend(Some(bytes))).await?;
-                if partition.remote().end() == end {
-                    leadership.borrow_mut().empty_to = stable;
-                }
-            }
+            Work::Upload => self.upload().await?,
             Work::Describe => {
                 let result = Box::pin(self.begin()?.extend(None)).await;
                 if result.is_err() && leadership.borrow().retries.failing_for(work, self.now()) >= FULL_AFTER
@@ -388,6 +381,19 @@ impl<B: IoBackend> TieredReplica<B> {
                 result?;
             }
             Work::DeleteReplaced | Work::Sweep => Box::pin(self.collect(work)).await?,
+        }
+        Ok(())
+    }
+
+    async fn upload(&self) -> Result<()> {
+        let end = self.partition.remote().end();
+        let stable = self.partition.last_stable_offset();
+        let bytes = (self.pending_bytes() as usize + BACKFILL_CHUNK_BYTES)
+            .min(self.context.shard.limits.tiering_object_bytes);
+        Box::pin(self.begin()?.extend(Some(bytes))).await?;
+        if self.partition.remote().end() == end {
+            // These offsets have no batch, and must not make another upload due.
+            self.leadership.borrow_mut().empty_to = stable;
         }
         Ok(())
     }
@@ -436,12 +442,15 @@ impl<B: IoBackend> TieredReplica<B> {
         };
         // The cause may be a lost manifest.
         let rest = rest.inspect_err(|_| {
-            state.manifest.iter().for_each(|manifest| self.auditor.suspect(manifest.name))
+            if let Some(manifest) = state.manifest {
+                self.auditor.suspect(manifest.name);
+            }
         })?;
         let mut leadership = leadership.borrow_mut();
         match work {
             Work::Sweep => {
-                (leadership.sweep_at, leadership.sweep_cursor) = (context.next_sweep(), String::new())
+                leadership.sweep_at = context.next_sweep();
+                leadership.sweep_cursor = String::new();
             }
             _ => leadership.collected = (state.stamp, first),
         }

@@ -247,7 +247,9 @@ impl<B: IoBackend> Restore<B> {
         let is_unknown = |one: &ArchivedPartition| {
             one.written.is_none() && (one.manifest.extents.is_empty() || manifests().next().is_none())
         };
-        if let Some(number) = all.iter().position(is_unknown).filter(|_| !self.request.accept_loss) {
+        if let Some(number) = all.iter().position(is_unknown)
+            && !self.request.accept_loss
+        {
             return Err(refusal(format!(
                 "partition {number} has no manifest in {}, so records may be missing; copy the store again, \
                  or pass --accept-loss to restore the topic without them",

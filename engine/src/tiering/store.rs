@@ -29,9 +29,31 @@ const BULK_BYTES: u64 = 16 << 20;
 const CORRUPT_READS: usize = 3;
 const CHECKSUM_SLICE_BYTES: usize = 128 << 10;
 
+/// The failure of a request, with the store's description of its cause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreError {
+    /// The store has responded to a read that the object does not exist.
+    NotFound(String),
+    /// Any other failure.
+    Other(String),
+}
+
+impl From<String> for StoreError {
+    fn from(cause: String) -> StoreError {
+        StoreError::Other(cause)
+    }
+}
+
+impl Display for StoreError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (StoreError::NotFound(cause) | StoreError::Other(cause)) = self;
+        f.write_str(cause)
+    }
+}
+
 /// The result of a request, or the cause of its failure. Dropping it cancels the request if that is still
 /// possible.
-pub type StoreFuture<T> = Pin<Box<dyn Future<Output = std::result::Result<T, String>>>>;
+pub type StoreFuture<T> = Pin<Box<dyn Future<Output = std::result::Result<T, StoreError>>>>;
 
 /// The sign that a download still receives bytes, which restarts its timeout.
 #[derive(Clone, Debug, Default)]
@@ -125,8 +147,17 @@ impl<B: IoBackend> StoreClient<B> {
         };
         self.node.traffic.count(request, !matches!(result, Ok(Ok(_))));
         result
-            .unwrap_or_else(|_| Err(format!("the store did not respond in {} s", limit.as_secs())))
-            .map_err(|cause| self.error(action, key, cause))
+            .unwrap_or_else(|_| Err(format!("the store did not respond in {} s", limit.as_secs()).into()))
+            .map_err(|cause| self.explain(action, key, &cause))
+    }
+
+    fn explain(&self, action: &str, key: &str, cause: &StoreError) -> Error {
+        let mut error = self.error(action, key, cause);
+        if matches!(cause, StoreError::NotFound(_)) && key == self.marker_key() {
+            error.message +=
+                "; mount the store, or if only this marker is lost, run `flumen tiering set` again";
+        }
+        error
     }
 
     pub(super) async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes> {
@@ -304,14 +335,7 @@ impl<B: IoBackend> StoreClient<B> {
     /// Reads the marker. An unmounted directory would otherwise look like an empty store.
     pub async fn check_marker(&self) -> Result<()> {
         let key = self.marker_key();
-        let found = match self.get(&key, None).await {
-            Err(error) if ["No such file", "NoSuchKey"].iter().any(|text| error.message.contains(text)) => {
-                let remedy =
-                    "; mount the store, or if only this marker is lost, run `flumen tiering set` again";
-                return Err(Error::new(error.code, error.message + remedy));
-            }
-            found => found?,
-        };
+        let found = self.get(&key, None).await?;
         if found == key { Ok(()) } else { Err(self.error("read", &key, "the marker has other contents")) }
     }
 

@@ -201,8 +201,8 @@ impl Offsets {
             let subscription =
                 self.subscriptions.get_mut(&subscription).expect("the subscription was just listed");
             for committed in subscription.take_topic(topic) {
-                count = count + 1;
-                bytes = bytes + committed.bytes();
+                count += 1;
+                bytes += committed.bytes();
             }
         }
         self.bytes -= bytes;

@@ -141,8 +141,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             let behind = Rc::make_mut(&mut self.blocks[block]).split_off(BLOCK / 2);
             self.blocks.insert(block + 1, Rc::new(behind));
             if at > BLOCK / 2 {
-                block = block + 1;
-                at = at - BLOCK / 2;
+                block += 1;
+                at -= BLOCK / 2;
             }
         }
         Rc::make_mut(&mut self.blocks[block]).insert(at, (key, value));

@@ -6,7 +6,7 @@ use crate::{Result, directory};
 use bytes::{Bytes, BytesMut};
 use flumen_config::{Config, StoreCredentials};
 use flumen_engine::tiered::DOCUMENT_BYTES_MAX;
-use flumen_engine::tiering::{LIST_NAMES_MAX, Progress};
+use flumen_engine::tiering::{LIST_NAMES_MAX, Progress, StoreError};
 use futures_lite::{StreamExt, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as S3Key, Checksum};
 use object_store::local::LocalFileSystem;
@@ -25,7 +25,8 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 /// No server can listen here. It replaces the library's default unless instance credentials are configured.
 const NO_METADATA_SERVICE: &str = "http://127.0.0.1:0";
-/// The library's errors that name no remedy.
+/// The library's errors that name no remedy. They have no type of their own, and only the wording of a
+/// message depends on them.
 const ADVICE: [(&str, &str); 2] = [
     ("No CA certificates", "; install the package ca-certificates, or set SSL_CERT_FILE"),
     (
@@ -216,16 +217,19 @@ impl Bucket {
         key: String,
         range: Option<Range<u64>>,
         progress: Progress,
-    ) -> Result<Bytes> {
+    ) -> Result<Bytes, StoreError> {
         let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
-        let found = self.store.get_opts(&self.path(&key), options).await.map_err(cause)?;
+        let found = self.store.get_opts(&self.path(&key), options).await.map_err(|error| match error {
+            object_store::Error::NotFound { .. } => StoreError::NotFound(cause(error)),
+            _ => StoreError::Other(cause(error)),
+        })?;
         let size = found.range.end.saturating_sub(found.range.start);
-        let too_large = || Err("the response is too large".to_owned());
+        let too_large = || Err(StoreError::Other("the response is too large".to_owned()));
         if size > DOCUMENT_BYTES_MAX.into() {
             return too_large();
         }
         let GetResultPayload::Stream(mut pieces) = found.payload else {
-            return found.bytes().await.map_err(cause);
+            return Ok(found.bytes().await.map_err(cause)?);
         };
         let mut bytes = BytesMut::with_capacity(size as usize);
         while let Some(piece) = pieces.try_next().await.map_err(cause)? {

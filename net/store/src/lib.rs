@@ -12,7 +12,7 @@ pub use location::normalize_url;
 use bucket::{Bucket, Buckets};
 use bytes::Bytes;
 use flumen_config::Config;
-use flumen_engine::tiering::{ObjectStore, Progress, StoreFuture};
+use flumen_engine::tiering::{ObjectStore, Progress, StoreError, StoreFuture};
 use futures_lite::future::{Boxed, FutureExt};
 use std::ops::Range;
 use std::sync::{Arc, mpsc};
@@ -23,7 +23,7 @@ const THREADS: usize = 4;
 /// A hanging directory blocks at most this many threads.
 const FILE_THREADS_MAX: usize = 32;
 
-type Result<T> = std::result::Result<T, String>;
+type Result<T, E = String> = std::result::Result<T, E>;
 
 /// A node's access to all stores.
 pub struct Stores {
@@ -62,7 +62,7 @@ impl Stores {
         Ok(Stores { requests, buckets: Arc::new(Buckets::new(config)) })
     }
 
-    fn send<T: Send + 'static, F: Future<Output = Result<T>> + Send>(
+    fn send<T: Send + 'static, E: Into<StoreError>, F: Future<Output = Result<T, E>> + Send>(
         &self,
         url: &str,
         request: impl FnOnce(Bucket) -> F + Send + 'static,
@@ -71,16 +71,20 @@ impl Stores {
         let buckets = self.buckets.clone();
         let url = url.to_owned();
         let task = async move {
+            let response = async {
+                let bucket = buckets.open(&url).map_err(StoreError::Other)?;
+                request(bucket).await.map_err(Into::<StoreError>::into)
+            };
             tokio::select! {
-            result = async { request(buckets.open(&url)?).await } => drop(sender.send(result)),
-            () = sender.closed() => {}
+                result = response => drop(sender.send(result)),
+                () = sender.closed() => {}
             }
         };
         let _ = self.requests.send(task.boxed());
         Box::pin(async {
             receiver.await.unwrap_or_else(|_| {
-                Err("failed to start the store's threads; check the limits on threads and open files"
-                    .to_owned())
+                let cause = "failed to start the store's threads; check the limits on threads and open files";
+                Err(StoreError::Other(cause.to_owned()))
             })
         })
     }

@@ -30,6 +30,8 @@ impl<B: IoBackend> Publication<'_, B> {
     pub(in crate::tiering) async fn adopt(mut self) -> Result<()> {
         let partition = self.partition;
         let remote = self.partition.remote();
+        // An unmounted directory lists nothing, so the search counts only if the store is there before and
+        // after it.
         self.client.check_marker().await?;
         let found = Box::pin(self.find_uploads()).await?;
         self.client.check_marker().await?;

@@ -4,6 +4,7 @@
 
 mod active;
 mod deferrals;
+mod invariants;
 mod lone_keys;
 mod oldest;
 mod packed;
@@ -180,6 +181,7 @@ impl JobIndex {
             let job = self.link(info, deliveries, &packed);
             let is_needed_soon = match job.phase {
                 Phase::Scheduled => false,
+                // It must not overtake the ready jobs that are packed.
                 Phase::Ready if self.packed.count(Phase::Ready) > 0 => false,
                 phase => self.active.count(phase) < 2 * self.ready_wanted(),
             };
@@ -202,7 +204,9 @@ impl JobIndex {
         let previous = key.and_then(|key| self.add_to_key(key, offset, due, unstored));
         let mut job =
             Job { key, has_predecessor: previous.is_some(), due, lives_from: due, ..Job::default() };
-        if let Some(key) = key.filter(|_| self.order.by_due_time) {
+        if let Some(key) = key
+            && self.order.by_due_time
+        {
             let previous = previous.and_then(|at| self.get_with(unstored, at));
             let inherited = previous.map_or(due, |previous| previous.lives_from);
             job.lives_from = due.max(inherited).max(self.deferrals.of(key));
@@ -236,10 +240,12 @@ impl JobIndex {
     }
 
     fn pass(&mut self, end: Offset) {
+        debug_assert!(end >= self.indexed_to, "no job is indexed twice");
         self.counted.remove(Offset(0)..end);
         self.samples.remove(&(Offset(0)..end));
         self.indexed_to = end;
         self.counted_to = self.counted_to.max(end);
+        self.assert_invariants();
     }
 
     /// Counts the scheduled ones among the unfinished jobs from `counted_to` to `end`.
@@ -250,6 +256,7 @@ impl JobIndex {
         let jobs = jobs.inspect(|job| self.samples.offer(*job));
         self.counted.store(jobs.filter(|job| job.due > self.now).map(scheduled).collect());
         self.counted_to = end;
+        self.assert_invariants();
     }
 
     /// Removes finished jobs, and unblocks their successors.
@@ -259,6 +266,7 @@ impl JobIndex {
             self.unlink(offset, job, range.end);
             left -= 1;
         }
+        // The usual case: workers finish active jobs, so no chunk needs to be decoded.
         if left == 0 {
             return;
         }
@@ -270,6 +278,7 @@ impl JobIndex {
         }
         self.counted.remove(range.clone());
         self.samples.remove(range);
+        self.assert_invariants();
     }
 
     /// Records the cancellation of a job, which the index may never read.
@@ -368,7 +377,9 @@ impl JobIndex {
         let old = std::mem::take(&mut self.active);
         (self.packed, self.by_key, self.lone_keys) = Default::default();
         for (&offset, &job) in running.flat_map(|range| old.jobs().range(range)) {
-            self.by_key.extend(job.key.map(|key| (key, offset)));
+            if let Some(key) = job.key {
+                self.by_key.insert((key, offset));
+            }
             self.active.insert(offset, job);
         }
     }
@@ -376,6 +387,12 @@ impl JobIndex {
     /// Follows the clock.
     pub(super) fn advance(&mut self, now: UnixMillis) {
         self.now = now;
+        self.fire_timers(now);
+        self.unpack_ready_jobs();
+        self.assert_invariants();
+    }
+
+    fn fire_timers(&mut self, now: UnixMillis) {
         let due = |timer: Option<(UnixMillis, Offset)>| {
             timer.filter(|(time, _)| *time <= now).map(|(_, at)| only(at))
         };
@@ -393,6 +410,9 @@ impl JobIndex {
                 (None, None) => break,
             }
         }
+    }
+
+    fn unpack_ready_jobs(&mut self) {
         // A job that has become due goes ahead of a backlog of later ones.
         while let Some(first) = self.packed.first_ready()
             && self.ready().len()

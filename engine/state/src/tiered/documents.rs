@@ -202,10 +202,10 @@ impl Manifest {
     /// Moves its first `objects` data objects to a new page, if it has as many.
     pub fn take_page(&mut self, objects: usize, name: ObjectName) -> Option<(Extent, Page)> {
         let pages = self.extents.partition_point(Extent::is_page);
-        let page = Page(
-            (self.extents.len() - pages >= objects)
-                .then(|| self.extents.drain(pages..pages + objects).collect())?,
-        );
+        if self.extents.len() - pages < objects {
+            return None;
+        }
+        let page = Page(self.extents.drain(pages..pages + objects).collect());
         let join = |all: Extent, next: Extent| Extent {
             base: all.base,
             position: all.position,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use flumen_engine::oneshot::oneshot;
-use flumen_engine::tiering::{LIST_NAMES_MAX, ObjectStore, Progress, StoreFuture};
+use flumen_engine::tiering::{LIST_NAMES_MAX, ObjectStore, Progress, StoreError, StoreFuture};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use std::cell::{Cell, RefCell};
@@ -106,11 +106,13 @@ fn request<T: 'static>(
                 },
             };
             if fault != Some(StoreFault::LostResponse) {
-                sender.send(result.ok_or_else(|| "no such object".to_owned()));
+                sender.send(result.ok_or_else(|| StoreError::NotFound("no such object".to_owned())));
             }
         }));
     }
-    Box::pin(async { receiver.receive().await.unwrap_or_else(|| Err("connection reset".to_owned())) })
+    Box::pin(async {
+        receiver.receive().await.unwrap_or_else(|| Err(StoreError::Other("connection reset".to_owned())))
+    })
 }
 
 fn names_in<'a>(objects: &'a Objects, folder: &str) -> impl Iterator<Item = &'a str> + use<'a> {
@@ -129,7 +131,7 @@ impl ObjectStore for StoreAccess {
             .and_then(|store| store.refused_writes.get())
             .is_some_and(|part| key.contains(part))
         {
-            return Box::pin(async { Err("the quota is exceeded".to_owned()) });
+            return Box::pin(async { Err(StoreError::Other("the quota is exceeded".to_owned())) });
         }
         let key = key.to_owned();
         let bytes = Bytes::from(parts.concat());

@@ -78,8 +78,8 @@ impl Group {
         for (known, member) in &self.members {
             for name in member.topics.intersection(own) {
                 let (all, before) = subscribers.entry(name).or_default();
-                *all = *all + 1;
-                *before = *before + usize::from(**known < *id);
+                *all += 1;
+                *before += usize::from(**known < *id);
             }
         }
         let stripe = |(name, (all, before)): (&str, (usize, usize))| {
@@ -245,7 +245,7 @@ impl ShareMembers {
             );
             return Err(Error::new(Code::GroupFull, message));
         }
-        self.count = self.count + i32::from(before.is_none());
+        self.count += i32::from(before.is_none());
         self.bytes = all_bytes;
         let group = self.groups.entry(request.group.as_str().into()).or_default();
         let member = group.members.entry(request.member.as_str().into()).or_default();

@@ -140,8 +140,9 @@ impl PackedJobs {
             let first = some[0].0;
             let chunk = Chunk::of(some);
             self.account(&chunk, |total, part| *total += part);
-            self.timers
-                .extend((chunk.counts[Phase::Scheduled as usize] > 0).then_some((chunk.first_due, first)));
+            if chunk.counts[Phase::Scheduled as usize] > 0 {
+                self.timers.insert((chunk.first_due, first));
+            }
             let ready = some.iter().filter(|(_, job)| job.phase == Phase::Ready);
             if let Some(due) = ready.map(|(_, job)| job.due).min() {
                 self.ready.insert(first, due);
@@ -207,6 +208,10 @@ impl PackedJobs {
 
     pub(super) fn first(&self) -> Option<Offset> {
         self.chunks.first_key_value().map(|(first, _)| *first)
+    }
+
+    pub(super) fn last(&self) -> Option<Offset> {
+        self.chunks.last_key_value().map(|(_, chunk)| chunk.last)
     }
 
     /// The earliest due time, and the first offset of its chunk.

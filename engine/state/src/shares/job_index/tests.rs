@@ -52,7 +52,9 @@ fn check(index: &JobIndex, model: &[JobInfo], now: UnixMillis) {
 
 proptest! {
     #[test]
-    fn every_job_has_the_phase_that_its_key_and_due_time_give_it(steps in prop::collection::vec(step(), 1..40)) {
+    fn every_job_has_the_phase_that_its_key_and_due_time_give_it(
+        steps in prop::collection::vec(step(), 1..40)
+    ) {
         let (mut index, mut model) = (JobIndex::new(BOTH), Vec::<JobInfo>::new());
         let (mut now, mut start) = (UnixMillis(0), Offset(0));
         for step in steps {
@@ -75,7 +77,9 @@ proptest! {
             }
             finished.iter().for_each(|range| index.mark_in_flight(range.clone()));
             finished.iter().for_each(|range| index.remove(range));
-            model.retain(|job| job.offset >= start && !finished.iter().any(|range| range.contains(&job.offset)));
+            model.retain(|job| {
+                job.offset >= start && !finished.iter().any(|range| range.contains(&job.offset))
+            });
             index.trim(start, std::iter::empty(), now);
             (0..3).for_each(|_| index.advance(now));
             check(&index, &model, now);

@@ -45,7 +45,7 @@ fn assign_homogeneous(members: &[MemberSpec<'_>], partitions: &PartitionCounts) 
     for (size, kept) in sizes.iter_mut().zip(&kept) {
         if larger > 0 && kept.len() > each {
             *size = each + 1;
-            larger = larger - 1;
+            larger -= 1;
         }
     }
     for size in sizes.iter_mut().rev().filter(|size| **size == each).take(larger) {
