@@ -16,9 +16,6 @@ use indicatif::{ProgressBar, ProgressStyle};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// The number of bugs that `--turn` selects.
-const BUGS_PER_TURN: usize = 3;
-
 /// Checks that the simulator detects the bugs that it is meant to detect.
 #[derive(Debug, Parser)]
 #[command(name = "flumen-injected-bugs")]
@@ -35,10 +32,6 @@ struct Args {
     /// Only check that all patches apply and compile.
     #[arg(long)]
     check: bool,
-    /// Run three bugs, chosen in rotation by this number (such as the day of the year). Rare bugs are
-    /// skipped.
-    #[arg(long)]
-    turn: Option<u64>,
     /// Print a Markdown table at the end.
     #[arg(long)]
     markdown: bool,
@@ -105,16 +98,9 @@ fn root() -> PathBuf {
 fn bugs(args: &Args) -> Result<Vec<InjectedBug>, String> {
     let all = patch::all(&root().join("bench/sim/injected-bugs"))?;
     let named = |bug: &InjectedBug| args.only.iter().any(|name| bug.name.starts_with(name.as_str()));
-    let mut bugs: Vec<InjectedBug> =
-        all.into_iter().filter(|bug| args.only.is_empty() || named(bug)).collect();
+    let bugs: Vec<InjectedBug> = all.into_iter().filter(|bug| args.only.is_empty() || named(bug)).collect();
     if bugs.is_empty() {
         return Err(format!("no injected bug matches {}", args.only.join(", ")));
-    }
-    if let Some(turn) = args.turn {
-        bugs.retain(|bug| !bug.rare);
-        let first = (turn as usize).wrapping_mul(BUGS_PER_TURN) % bugs.len();
-        bugs.rotate_left(first);
-        bugs.truncate(BUGS_PER_TURN);
     }
     Ok(bugs)
 }

@@ -62,8 +62,6 @@ pub struct InjectedBug {
     /// The scenarios that its seeds cycle through (for the Raft simulator, one mode). If empty, each seed
     /// draws its own.
     pub scenarios: Vec<String>,
-    /// Detection takes so many seeds that short runs skip this bug.
-    pub rare: bool,
     diff: String,
 }
 
@@ -91,7 +89,6 @@ impl InjectedBug {
             run: Simulator::named(&run)
                 .ok_or_else(|| format!("{name}: `run:` is sim, cluster or raft, not {run:?}"))?,
             scenarios: head("scenario:").map(words).unwrap_or_default(),
-            rare: head("rare:").is_some(),
             diff: text
                 .lines()
                 .skip_while(|line| line.starts_with('#'))
@@ -184,7 +181,7 @@ mod tests {
     #[test]
     fn a_patch_is_parsed_and_changes_the_files_that_it_names() {
         let bug = InjectedBug::parse("01-count", PATCH).expect("the patch is valid");
-        assert_eq!((bug.run, bug.invariants.len(), bug.rare), (Simulator::Sim, 2, false));
+        assert_eq!((bug.run, bug.invariants.len()), (Simulator::Sim, 2));
         assert_eq!(bug.scenarios, ["power", "torn"]);
         let read = |path: &Path| match path.to_str() {
             Some("one.rs") => Some("before\nfirst\n- a\nthird\n".to_string()),

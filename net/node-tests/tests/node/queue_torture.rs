@@ -2,7 +2,7 @@
 //! skipped, a record has one worker at a time, an accepted record is never redelivered, and nothing remains
 //! on disk at the end.
 //!
-//! `FLUMEN_TORTURE_SEEDS` runs more seeds, and `FLUMEN_TORTURE_FIRST` sets the first. A failure names its
+//! `FLUMEN_SEEDS` runs more seeds, and `FLUMEN_SEED` sets the first. A failure names its
 //! seed.
 
 use crate::common::{MemHost, NativeClient, config, run_node, values_of};
@@ -254,8 +254,8 @@ impl Drop for SeedReporter {
 
 #[test]
 fn no_record_is_skipped_or_processed_twice_across_kills_and_power_losses() {
-    let first = env("FLUMEN_TORTURE_FIRST", 0);
-    for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 12) {
+    let first = env("FLUMEN_SEED", 0);
+    for seed in first..first + env("FLUMEN_SEEDS", 12) {
         let _named = SeedReporter(seed);
         let world = MemWorld::new();
         let history = Shared::default();

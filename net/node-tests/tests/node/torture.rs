@@ -4,7 +4,7 @@
 //! no record appears that was not sent; committed offsets and log start offsets never go backwards; deleted
 //! topics stay deleted; `check` finds no corruption.
 //!
-//! `FLUMEN_TORTURE_SEEDS` runs more seeds, and `FLUMEN_TORTURE_FIRST` sets the first. A failure names its
+//! `FLUMEN_SEEDS` runs more seeds, and `FLUMEN_SEED` sets the first. A failure names its
 //! seed.
 
 use crate::common::raw::request;
@@ -654,8 +654,8 @@ impl Drop for SeedReporter {
 
 #[test]
 fn acked_data_survives_kills_and_power_losses_at_any_moment() {
-    let first = env("FLUMEN_TORTURE_FIRST", 0);
-    for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 24) {
+    let first = env("FLUMEN_SEED", 0);
+    for seed in first..first + env("FLUMEN_SEEDS", 24) {
         let (cores, shards) = [(1, 1), (2, 2), (1, 2), (1, 1)][seed as usize % 4];
         let style = Style { cores, shards, rounds: 8, steps: 120, large: seed % 3 * 8, polls_max: 30_000 };
         let _named = SeedReporter(seed, style);
@@ -665,9 +665,9 @@ fn acked_data_survives_kills_and_power_losses_at_any_moment() {
 
 #[test]
 fn nothing_is_lost_while_the_journal_wraps_around_and_segments_come_and_go() {
-    let first = env("FLUMEN_TORTURE_FIRST", 0);
+    let first = env("FLUMEN_SEED", 0);
     let mut turns = 0;
-    for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 24).div_ceil(24) {
+    for seed in first..first + env("FLUMEN_SEEDS", 24).div_ceil(24) {
         let style = Style { cores: 1, shards: 1, rounds: 5, steps: 1_000, large: 70, polls_max: 400_000 };
         let _named = SeedReporter(seed, style);
         let model = torture(seed, style);

@@ -202,7 +202,7 @@ fn mutated_frame(rng: &mut Rng, raft_group: RaftGroupId) -> Bytes {
 
 #[test]
 fn random_frames_on_one_connection_never_harm_another() {
-    let seeds = std::env::var("FLUMEN_HOSTILE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(8);
+    let seeds = std::env::var("FLUMEN_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(8);
     for seed in 0..seeds {
         println!("seed {seed}");
         attack(1000 + seed, move |backend, raft_group| async move {

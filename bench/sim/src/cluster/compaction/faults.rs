@@ -88,7 +88,7 @@ impl CompactedTopic {
             );
             if self.context.until(PASSES_END_WITHIN, || process.exit().is_some()).await {
                 longest = step;
-                step = step + 1;
+                step += 1;
                 tries_left = 3;
             } else {
                 crash.take();

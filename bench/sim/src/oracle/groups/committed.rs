@@ -44,7 +44,7 @@ pub(super) struct Commits {
 
 impl Commits {
     pub(super) fn requested(&mut self, offsets: &[(PartitionName, u64)], now: u64) -> CommitId {
-        self.count = self.count + 1;
+        self.count += 1;
         self.latest = now;
         let id = CommitId(self.count);
         for (name, offset) in offsets {
