@@ -14,8 +14,9 @@ pub enum ClusterCommand {
     /// Check that the cluster is healthy, or that a node may restart now. Exits with 0 if so, otherwise with
     /// 75.
     #[command(after_help = "\
-Healthy means that every node responds, every partition is served and every replica is in sync. A node may restart when the
-cluster is healthy, or when all problems are confined to that node. Every node's native address must be reachable from here.
+Healthy means that every node responds, every partition is served and every replica is in sync. A node may
+restart when the cluster is healthy, or when all problems are confined to that node. Every node's native
+address must be reachable from here.
 
 Examples:
   flumen cluster check
@@ -66,8 +67,8 @@ Examples:
     /// Force the cluster to continue after it has permanently lost a majority of its nodes, or of a
     /// partition's replicas. Acknowledged records may be lost.
     #[command(after_help = "\
-Without --accept-loss, only shows what may be lost. Connect to a surviving node. All surviving nodes must be running, and
-the lost ones must never be started again with their old data directories.
+Without --accept-loss, only shows what may be lost. Connect to a surviving node. All surviving nodes must be
+running, and the lost ones must never be started again with their old data directories.
 
 Examples:
   flumen cluster recover --lost 2,3
@@ -117,7 +118,8 @@ pub struct ReassignArgs {
     #[arg(value_name = "TOPIC/PARTITION")]
     pub partition: TopicPartition,
     /// The nodes of all replicas, with the leader first. NODE:SHARD also selects the shard.
-    #[arg(long, value_name = "NODE,...", value_parser = target, value_delimiter = ',', required_unless_present = "cancel")]
+    #[arg(long, value_name = "NODE,...", value_parser = target, value_delimiter = ',')]
+    #[arg(required_unless_present = "cancel")]
     pub to: Vec<Target>,
     /// Cancel the partition's reassignment.
     #[arg(long, conflicts_with = "to")]

@@ -10,8 +10,8 @@ pub enum DriveCommand {
     /// Format an empty drive in place of a lost one. After the next start, the node copies only that drive's
     /// replicas.
     #[command(after_help = "\
-Takes the configuration of `flumen start`. The node must be stopped. The controller accepts the new drive once the
-other replicas are complete. Until then, `flumen drive retry` returns to the old one.
+Takes the configuration of `flumen start`. The node must be stopped. The controller accepts the new drive once
+the other replicas are complete. Until then, `flumen drive retry` returns to the old one.
 
 Examples:
   flumen drive replace /mnt/nvme1/flumen --config /etc/flumen/flumen.toml

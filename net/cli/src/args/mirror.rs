@@ -48,7 +48,8 @@ Examples:
     },
     /// Change a mirror's servers, credentials, patterns or options. A list replaces the earlier one.
     #[command(after_help = "\
-The servers must belong to the same cluster as before. A topic that no longer matches is copied until you promote or delete it.
+The servers must belong to the same cluster as before. A topic that no longer matches is copied until you
+promote or delete it.
 
 Examples:
   flumen mirror alter old --from kafka4:9092,kafka5:9092

@@ -12,8 +12,9 @@ fn interval(text: &str) -> Result<u64, String> {
 /// `flumen top`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Runs until q or Ctrl-C. With --json, or when piped, it prints one report. The latencies are p99 over the interval: ACK consists of
-QUEUE, the leader's DISK and the wait for FOLLOWERS. JOURNAL is one durable write, also as a follower.
+Runs until q or Ctrl-C. With --json, or when piped, it prints one report. The latencies are p99 over the
+interval: ACK consists of QUEUE, the leader's DISK and the wait for FOLLOWERS. JOURNAL is one durable write,
+also as a follower.
 
 Examples:
   flumen top
@@ -73,7 +74,8 @@ Examples:
         #[arg(value_name = "KEY=VALUE", required = true)]
         values: Vec<String>,
         /// Set them for this node only.
-        #[arg(id = "node_number", long = "node", value_name = "N", value_parser = clap::value_parser!(u32).range(1..1 << 31))]
+        #[arg(id = "node_number", long = "node", value_name = "N")]
+        #[arg(value_parser = clap::value_parser!(u32).range(1..1 << 31))]
         node: Option<u32>,
     },
     /// Remove values that `flumen config set` has set.
@@ -82,7 +84,8 @@ Examples:
         #[arg(value_name = "KEY", required = true)]
         keys: Vec<String>,
         /// Remove the values that were set for this node only.
-        #[arg(id = "node_number", long = "node", value_name = "N", value_parser = clap::value_parser!(u32).range(1..1 << 31))]
+        #[arg(id = "node_number", long = "node", value_name = "N")]
+        #[arg(value_parser = clap::value_parser!(u32).range(1..1 << 31))]
         node: Option<u32>,
     },
 }

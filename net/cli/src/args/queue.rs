@@ -30,8 +30,8 @@ pub enum QueueCommand {
     #[command(
         alias = "requeue",
         after_help = "\
-Moves the dead-letter records that exist when the command starts, and deletes them from dlq.NAME. If the command is
-interrupted, run it again: no job is lost, and none is added twice."
+Moves the dead-letter records that exist when the command starts, and deletes them from dlq.NAME. If the
+command is interrupted, run it again: no job is lost, and none is added twice."
     )]
     Redrive {
         /// The queue.
@@ -64,7 +64,8 @@ pub struct JobsArgs {
     #[command(flatten)]
     pub jobs: JobSelection,
     /// Only the jobs in these states. Without it, ready jobs are listed only with --key.
-    #[arg(long, value_delimiter = ',', value_parser = ["ready", "scheduled", "blocked", "running", "waiting", "dead"])]
+    #[arg(long, value_delimiter = ',')]
+    #[arg(value_parser = ["ready", "scheduled", "blocked", "running", "waiting", "dead"])]
     pub state: Vec<String>,
     /// List at most this many jobs.
     #[arg(short = 'n', long, value_name = "N", default_value_t = 100)]
@@ -94,10 +95,10 @@ pub struct CancelArgs {
 /// `flumen queue consume`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Without --exec, each record is printed and then accepted. With --exec, the command runs once per record with the record's
-value on its standard input, and its exit code acknowledges the record: 0 accepts it, 100 rejects it (it goes to the
-dead-letter topic), and any other code releases it for a later retry. If the shell cannot find or execute the command, the
-worker stops, and the delivery attempt is not counted.
+Without --exec, each record is printed and then accepted. With --exec, the command runs once per record with
+the record's value on its standard input, and its exit code acknowledges the record: 0 accepts it, 100 rejects
+it (it goes to the dead-letter topic), and any other code releases it for a later retry. If the shell cannot
+find or execute the command, the worker stops, and the delivery attempt is not counted.
 
 Examples:
   flumen queue consume jobs --count 10
@@ -115,7 +116,8 @@ pub struct WorkerArgs {
     #[arg(long, value_name = "COMMAND")]
     pub exec: Option<String>,
     /// Run the command for up to this many records at a time. With queue.order=key, their keys differ.
-    #[arg(long, value_name = "N", default_value_t = 1, requires = "exec", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "exec")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=256))]
     pub parallel: u16,
     /// How records are printed or passed to the command: value, json, or a template as for `flumen consume`.
     #[arg(short, long, default_value = "value")]

@@ -10,8 +10,8 @@ use flumen_model::security::{QuotaEntity, QuotaName, WILDCARD, name_of};
 pub enum QuotaCommand {
     /// Limit the bytes per second that a user or client id may produce or consume on each node.
     #[command(after_help = "\
-All connections of the user or client id share the rate. A client over its quota is slowed down, and gets no errors. The most
-specific quota applies: user and client id, then user, then default user, then client id.
+All connections of the user or client id share the rate. A client over its quota is slowed down, and gets no
+errors. The most specific quota applies: user and client id, then user, then default user, then client id.
 
 Examples:
   flumen quota set --user app --produce 10MB --consume 20MB

@@ -23,8 +23,9 @@ pub enum SecurityCommand {
 /// `flumen security init`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Writes DIR/ca.pem, a folder DIR/HOST for each node, and DIR/admin with the super user's password and client settings. It
-never overwrites a file. Copy only DIR/HOST to each node, and keep DIR itself private: it holds the CA's key.
+Writes DIR/ca.pem, a folder DIR/HOST for each node, and DIR/admin with the super user's password and client
+settings. It never overwrites a file. Copy only DIR/HOST to each node, and keep DIR itself private: it holds
+the CA's key.
 
 Examples:
   flumen security init secure --hosts localhost
@@ -57,8 +58,8 @@ pub struct InitArgs {
 #[command(
     group = ArgGroup::new("holder").required(true),
     after_help = "\
-A renewed node certificate has a new key and keeps its names. A running node loads it without a restart. A client's
-principal is User:CN=NAME, and it has no rights until you add ACLs.
+A renewed node certificate has a new key and keeps its names. A running node loads it without a restart. A
+client's principal is User:CN=NAME, and it has no rights until you add ACLs.
 
 Examples:
   flumen security cert secure --client billing

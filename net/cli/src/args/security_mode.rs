@@ -11,8 +11,9 @@ pub enum ModeCommand {
     Observe,
     /// Require TLS and a login, and deny whatever no ACL allows.
     #[command(after_help = "\
-Checks every node first, at its native address. Exits with 75, and changes nothing, while a connected client would be refused or
-a node is unreachable. Every node must run with --security. `flumen security observe` undoes it.
+Checks every node first, at its native address. Exits with 75, and changes nothing, while a connected client
+would be refused or a node is unreachable. Every node must run with --security. `flumen security observe`
+undoes it.
 
 Examples:
   flumen security enforce

@@ -18,8 +18,8 @@ pub enum TransactionCommand {
     },
     /// Abort the open transaction of a transactional id, in all its partitions.
     #[command(after_help = "\
-The transaction's records and offsets are discarded, and its producer's commit fails. A Flink job loses the records of a
-completed checkpoint that it has not committed yet. A committed transaction cannot be aborted.
+The transaction's records and offsets are discarded, and its producer's commit fails. A Flink job loses the
+records of a completed checkpoint that it has not committed yet. A committed transaction cannot be aborted.
 
 Examples:
   flumen transaction list --open

@@ -200,7 +200,8 @@ mod tests {
 
     fn view(stopped: u64, unavailable_if_node_fails: Value) -> Value {
         json!({
-            "id": "c", "controller": 2, "coordinator": 1, "partitions": 8, "stopped": stopped, "stop_with": unavailable_if_node_fails,
+            "id": "c", "controller": 2, "coordinator": 1, "partitions": 8, "stopped": stopped,
+            "stop_with": unavailable_if_node_fails,
             "topics_with_one_replica": ["scratch"],
             "nodes": [
                 { "node": 1, "away": false, "native": "127.0.0.1:1", "kafka": ["127.0.0.1:2"] },

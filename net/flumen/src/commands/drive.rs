@@ -17,7 +17,8 @@ pub(super) fn run(command: &DriveCommand, output: OutputFormat) -> Result<()> {
     };
     let config = LoadedConfig::read(args.config.as_deref(), &args.overrides())?.config;
     let resolved = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
-    let index = config.data.all().iter().position(|path| resolved(path) == resolved(directory)).ok_or_else(|| {
+    let index = config.data.all().iter().position(|path| resolved(path) == resolved(directory));
+    let index = index.ok_or_else(|| {
         let message = format!(
             "{} is not a configured data directory; pass the node's --config, or --data for each directory",
             directory.display()
