@@ -61,6 +61,7 @@ pub(crate) fn status_json<B: IoBackend>(
             "settings": health.settings,
         });
     }
+    status["topic_defaults"] = serde_json::json!(Vec::from_iter(shard.topic_defaults().pairs()));
     crate::health::add_to(&mut status, shard, router);
     status.to_string()
 }

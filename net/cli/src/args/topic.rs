@@ -18,7 +18,7 @@ Examples:
     /// List the topics.
     #[command(alias = "ls")]
     List,
-    /// Show a topic's settings and the offsets and sizes of its partitions.
+    /// Show a topic's partitions, with their replicas, offsets and sizes, and its settings.
     #[command(alias = "info")]
     Describe {
         /// The topic, or a pattern with * or ? [default: all topics].
@@ -27,14 +27,16 @@ Examples:
     /// Change a topic's settings, partition count or replication factor.
     #[command(after_help = "\
 Examples:
-  flumen topic alter orders --set retention.ms=86400000
+  flumen topic alter orders --set retention.ms=1d --dry-run
+  flumen topic alter orders --set retention.ms=1d
   flumen topic alter orders --partitions 16 --replicas 3
   flumen topic alter orders --unset retention.ms")]
     Alter(AlterTopic),
     /// Compact a topic now, and wait until all replicas have finished.
     #[command(after_help = "\
-Removes every record that a newer one with the same key has replaced, except under min.compaction.lag.ms. Exits with 75 and
-lists the causes if a replica is offline or cannot finish. Compaction continues after that, and after Ctrl-C.
+Removes every record that a newer one with the same key has replaced, except under min.compaction.lag.ms. \
+Exits with 75 and lists the causes if a replica is offline or cannot finish. Compaction continues \
+after that, and after Ctrl-C.
 
 Examples:
   flumen topic compact prices
@@ -47,7 +49,8 @@ Examples:
     Trim(TrimTopic),
     /// Bring back a tiered topic from an object store alone, with its offsets.
     #[command(after_help = "\
-Copies the objects into this cluster's store, and changes none of the old ones. If it is interrupted, run it again.
+Copies the objects into this cluster's store, and changes none of the old ones. If it is interrupted, \
+run it again.
 
 Examples:
   flumen topic restore orders --from s3://archive/flumen
@@ -95,6 +98,9 @@ pub struct CreateTopic {
     /// A topic setting. Can be repeated. `flumen topic describe` lists the settings.
     #[arg(short = 'c', long, aliases = ["config", "topic-config"], value_name = "KEY=VALUE")]
     pub set: Vec<KeyValue>,
+    /// Succeed if the topic exists, and leave it unchanged.
+    #[arg(long)]
+    pub if_not_exists: bool,
 }
 
 /// `flumen topic alter`
@@ -113,7 +119,7 @@ pub struct AlterTopic {
     /// afterwards.
     #[arg(short, long, value_name = "N", group = "change")]
     pub partitions: Option<u32>,
-    /// The new replication factor: 1, 3, or -1 to grow with the cluster.
+    /// The new replication factor: 1, 3, 5, or -1 to grow with the cluster.
     #[arg(
         short,
         long,
@@ -123,6 +129,9 @@ pub struct AlterTopic {
         allow_negative_numbers = true
     )]
     pub replicas: Option<i16>,
+    /// Change nothing. Show the old and new values, and how many records the change would delete.
+    #[arg(long)]
+    pub dry_run: bool,
     #[command(flatten)]
     pub wait: super::cluster::WaitArgs,
 }
@@ -171,7 +180,7 @@ pub enum GroupCommand {
         #[arg(short, long)]
         long: bool,
     },
-    /// Show a group's committed offsets and lag.
+    /// Show a group's members, committed offsets and lag.
     Describe {
         /// The consumer group or subscription.
         name: String,
@@ -204,7 +213,8 @@ pub struct ResetOffsets {
     #[arg(long, value_name = "TOPIC")]
     pub topic: Option<String>,
     /// Reset only these partitions (comma-separated).
-    #[arg(short, long, alias = "partitions", value_name = "P", value_parser = partition, value_delimiter = ',')]
+    #[arg(short, long, alias = "partitions", value_name = "P", value_parser = partition)]
+    #[arg(value_delimiter = ',')]
     pub partition: Vec<PartitionNumber>,
     /// Show the new offsets without committing them.
     #[arg(long)]

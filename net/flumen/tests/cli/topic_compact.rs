@@ -106,7 +106,11 @@ fn mistakes_with_compacted_topics_get_a_warning_or_a_remedy() {
     assert_output(&node.run(&words("topic compact t")), 64, "--set cleanup.policy=compact");
     assert!(!node.ok(&words("topic describe t")).contains("compaction"));
     let alter = |change: &str| node.run(&words(&format!("topic alter t {change}")));
-    assert_eq!(output_text(&alter("--set cleanup.policy=compact")), "changed t\n", "it has no records");
+    assert_eq!(
+        output_text(&alter("--set cleanup.policy=compact")),
+        "changed t\ncleanup.policy: delete -> compact\n",
+        "it has no records"
+    );
     node.ok(&words("topic alter t --unset cleanup.policy"));
     node.produce(&["t"], "no key\n");
     assert_output(

@@ -1,9 +1,10 @@
-//! The warnings of `flumen topic alter` about changes that affect the records of a compacted topic or an
-//! ordered queue.
+//! The warnings of `flumen topic create` and `alter` about compacted topics and queues.
 
 use super::compaction_state::{is_compacted, policy};
 use crate::args::topic::AlterTopic;
+use crate::args::values::KeyValue;
 use crate::commands::is_queue;
+use crate::print;
 use flumen_admin::node_client::NodeClient;
 use flumen_model::Result;
 use flumen_model::node::topic::{
@@ -18,13 +19,22 @@ pub(super) struct Warnings {
     pub(super) partitions: Option<String>,
 }
 
-/// The warning about a new topic whose settings lack `queue=true`.
-pub(super) fn of_creation(name: &str, settings: &[(String, String)]) -> Option<String> {
-    let has = |key: &str, value: &str| settings.iter().any(|one| one.0 == key && one.1 == value);
-    ((has(QUEUE_ORDER, "key") || has(QUEUE_SCHEDULE_ENABLE, "true")) && !has("queue", "true")).then(|| {
+pub(super) fn warn(warning: Option<String>) {
+    if let Some(text) = warning {
+        print::note(&format!("warning: {text}"));
+    }
+}
+
+/// The warning about queue settings that are given to an ordinary topic.
+pub(super) fn of_queue_settings(name: &str, set: &[KeyValue]) -> Option<String> {
+    let turned_on = set.iter().filter(|pair| !["", "false", "none"].contains(&pair.value.as_str()));
+    let keys =
+        Vec::from_iter(turned_on.map(|pair| pair.key.as_str()).filter(|key| key.starts_with("queue.")));
+    (!keys.is_empty()).then(|| {
         format!(
-            "{name} is not a queue, so it has no order by key and no due times; run `flumen topic alter \
-             {name} --set queue=true`"
+            "{name} is not a queue, so it ignores {}; `flumen topic alter {name} --set queue=true` makes it \
+             one, which deletes records once they are consumed",
+            keys.join(" and ")
         )
     })
 }
@@ -81,7 +91,7 @@ fn of_keys(
     Ok(warnings(&args.name, policy(topic), new_policy, adds_partitions))
 }
 
-fn may_have_records(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<bool> {
+pub(super) fn may_have_records(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<bool> {
     let states = node_client.describe(&topic.partitions)?;
     Ok(states.values().any(|state| state.error.is_some() || state.log_start != state.high_watermark))
 }
