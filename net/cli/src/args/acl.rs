@@ -26,9 +26,10 @@ A topic or group selects only the ACLs that were added with exactly that name or
 Examples:
   flumen acl delete --user app --topic orders
   flumen acl delete --user app --dry-run")]
-    #[command(group = ArgGroup::new("selection").required(true).multiple(true).args(
-        ["principal", "topic", "group", "transactional_id", "cluster", "operation", "allow", "deny", "host", "all"]
-    ))]
+    #[command(group = ArgGroup::new("selection").required(true).multiple(true).args([
+        "principal", "topic", "group", "transactional_id", "cluster",
+        "operation", "allow", "deny", "host", "all",
+    ]))]
     Delete {
         #[command(flatten)]
         filter: AclFilterArgs,
@@ -41,13 +42,19 @@ Examples:
     },
 }
 
+/// The arguments of [`GrantArgs`].
+const GRANTS: [&str; 4] = ["produce", "read", "consume", "redrive"];
+
 /// The usual sets of rights.
 #[derive(Args, Clone, Debug)]
 pub struct GrantArgs {
     /// Allow producing to this topic, and creating it.
     #[arg(long, value_name = "TOPIC", value_parser = topic_pattern, value_delimiter = ',')]
     pub produce: Vec<NamePattern>,
-    /// Allow consuming from this topic: alone, in a consumer group, or as a queue worker.
+    /// Allow reading this topic: alone, or in exactly the groups of --group.
+    #[arg(long, value_name = "TOPIC", value_parser = topic_pattern, value_delimiter = ',')]
+    pub read: Vec<NamePattern>,
+    /// Like --read, but also as a queue worker, which deletes jobs. Without --group, it allows every group.
     #[arg(long, value_name = "TOPIC", value_parser = topic_pattern, value_delimiter = ',')]
     pub consume: Vec<NamePattern>,
     /// Allow listing this queue's dead letters, and moving them back to it.
@@ -58,19 +65,22 @@ pub struct GrantArgs {
 /// `flumen acl add`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Give either resources and --operation, or --produce and --consume as for `flumen user add`. A name may be a prefix such as
-'orders-*', or '*' for all.
+Give either resources and --operation, or --produce, --read and --consume as for `flumen user add`. \
+A name may be a prefix such as 'orders-*', or '*' for all.
 
 Examples:
-  flumen acl add --user CN=app --produce orders --consume billing
+  flumen acl add --user CN=app --produce orders --read payments --group billing
   flumen acl add --user ops --topic 'orders-*' --operation Create,Delete,Alter
   flumen acl add --user monitor --cluster --operation Describe
   flumen acl add --user app --topic payroll --operation All --deny")]
-#[command(group = ArgGroup::new("rights").required(true).multiple(true).args(["operations", "produce", "consume", "redrive"]))]
-#[command(group = ArgGroup::new("resources").multiple(true).args(["topics", "groups", "transactional_ids", "cluster"]))]
+#[command(group = ArgGroup::new("rights").required(true).multiple(true).arg("operations").args(GRANTS))]
+#[command(group = ArgGroup::new("resources").multiple(true).args(
+    ["topics", "groups", "transactional_ids", "cluster"]
+))]
 pub struct AddAclArgs {
     /// A user, a certificate's subject such as CN=app, Group:NAME, or '*' for all users.
-    #[arg(long = "user", alias = "principal", value_name = "NAME", value_parser = user_or_group, required_unless_present = "certificates")]
+    #[arg(long = "user", alias = "principal", value_name = "NAME", value_parser = user_or_group)]
+    #[arg(required_unless_present = "certificates")]
     pub principals: Vec<String>,
     /// The user of the certificate in this PEM file.
     #[arg(long = "certificate", value_name = "FILE", value_parser = flumen_config::units::path)]
@@ -79,24 +89,24 @@ pub struct AddAclArgs {
     pub grants: GrantArgs,
     /// A topic or queue.
     #[arg(long = "topic", value_name = "TOPIC", value_parser = topic_pattern, value_delimiter = ',')]
-    #[arg(conflicts_with_all = ["produce", "consume", "redrive"])]
+    #[arg(conflicts_with_all = GRANTS)]
     pub topics: Vec<NamePattern>,
     /// A consumer group, share group or subscription. With --consume, the default is any.
     #[arg(long = "group", value_name = "GROUP", value_parser = name_pattern)]
     pub groups: Vec<NamePattern>,
     /// A transactional id.
     #[arg(long = "transactional-id", value_name = "ID", value_parser = name_pattern)]
-    #[arg(conflicts_with_all = ["produce", "consume", "redrive"])]
+    #[arg(conflicts_with_all = GRANTS)]
     pub transactional_ids: Vec<NamePattern>,
     /// The cluster.
-    #[arg(long, conflicts_with_all = ["produce", "consume", "redrive"])]
+    #[arg(long, conflicts_with_all = GRANTS)]
     pub cluster: bool,
     /// Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs, IdempotentWrite or All.
     #[arg(long = "operation", value_name = "OPERATION,...", value_delimiter = ',')]
-    #[arg(requires = "resources", conflicts_with_all = ["produce", "consume", "redrive"])]
+    #[arg(requires = "resources", conflicts_with_all = GRANTS)]
     pub operations: Vec<Operation>,
     /// Deny the operations instead of allowing them.
-    #[arg(long, conflicts_with_all = ["produce", "consume", "redrive"])]
+    #[arg(long, conflicts_with_all = GRANTS)]
     pub deny: bool,
     /// Only for clients at this IP address.
     #[arg(long, value_name = "IP", value_parser = host, default_value = WILDCARD)]
@@ -233,6 +243,7 @@ mod tests {
             "flumen acl add --user a --topic t",
             "flumen acl add --user a --operation Read",
             "flumen acl add --user a --consume t --deny",
+            "flumen acl add --user a --read t --deny",
             "flumen acl add --user a --produce t --host 10.0.0.0/8",
             "flumen user add a --password secret",
             "flumen user add a --group g",

@@ -1,7 +1,7 @@
 //! Arguments of `flumen user`.
 
 use super::acl::{self, GrantArgs};
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use flumen_config::units::path;
 use flumen_model::security::{ANONYMOUS, ANY_PRINCIPAL, name_of};
 use std::path::PathBuf;
@@ -61,29 +61,36 @@ Examples:
 /// `flumen user add`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Generates a password, and writes it to a new folder with settings for `flumen --credentials`, Java and librdkafka. An existing
-user or folder is never changed. A topic or group may be a name, a prefix such as 'orders-*', or '*' for all.
+Generates a password, and writes it to a new folder with settings for `flumen --credentials`, Java and \
+librdkafka. An existing user or folder is never changed. A topic or group may be a name, a prefix \
+such as 'orders-*', or '*' for all.
 
 Examples:
-  flumen user add app --produce orders --consume billing
-  flumen user add reports --consume 'orders-*' --group 'reports-*'
+  flumen user add app --produce orders --read payments --group billing
+  flumen user add worker --read jobs --group jobs
+  flumen user add reports --read 'orders-*' --group 'reports-*'
   flumen user add alice --super --password-file alice.txt --out alice")]
+#[command(group = ArgGroup::new("reader").multiple(true).args(["read", "consume"]))]
 pub struct AddUserArgs {
     /// The user's name.
     #[arg(value_parser = user_name)]
     pub name: String,
     #[command(flatten)]
     pub grants: GrantArgs,
-    /// With --consume, allow only these consumer groups and subscriptions, and those named like the topics
-    /// [default: any].
-    #[arg(long = "group", value_name = "GROUP", value_parser = acl::name_pattern, requires = "consume")]
+    /// Allow this consumer group or subscription. --consume adds the groups named like its topics [default:
+    /// none with --read, any with --consume].
+    #[arg(long = "group", value_name = "GROUP", value_parser = acl::name_pattern, requires = "reader")]
     pub groups: Vec<acl::NamePattern>,
     /// With --produce, allow transactions under this transactional id, or prefix such as 'billing-*'.
-    #[arg(long = "transactional-id", value_name = "ID", value_parser = acl::name_pattern, requires = "produce")]
+    #[arg(long = "transactional-id", value_name = "ID", value_parser = acl::name_pattern)]
+    #[arg(requires = "produce")]
     pub transactional_ids: Vec<acl::NamePattern>,
     /// Make it a super user, which may do everything.
     #[arg(long = "super")]
     pub is_super_user: bool,
+    /// Succeed if the user exists, and leave its password and rights unchanged.
+    #[arg(long)]
+    pub if_not_exists: bool,
     #[command(flatten)]
     pub password: PasswordArgs,
 }

@@ -53,8 +53,9 @@ pub(super) fn run(command: &AclCommand, servers: &Servers, output: OutputFormat)
 }
 
 fn add(args: &AddAclArgs, servers: &Servers) -> Result<Vec<Acl>> {
-    if args.operations.is_empty() && args.grants.consume.is_empty() && !args.groups.is_empty() {
-        return Err(Error::new(Code::InvalidRequest, "--group needs --operation or --consume"));
+    let reads = !args.grants.read.is_empty() || !args.grants.consume.is_empty();
+    if args.operations.is_empty() && !reads && !args.groups.is_empty() {
+        return Err(Error::new(Code::InvalidRequest, "--group needs --operation, --read or --consume"));
     }
     let mut node_client = NodeClient::connect(servers)?;
     let mut principals = args.principals.clone();
@@ -71,7 +72,9 @@ fn add(args: &AddAclArgs, servers: &Servers) -> Result<Vec<Acl>> {
         principals.push(subjects::of_certificate(&mut node_client, path)?);
     }
     let request = CreateAclsRequest { acls: new_acls(args, &principals) };
-    node_client.call_node(&request).map(|_| request.acls)
+    node_client.call_node(&request)?;
+    grants::warn_of_groups(&args.grants, &args.groups);
+    Ok(request.acls)
 }
 
 fn new_acls(args: &AddAclArgs, principals: &[String]) -> Vec<Acl> {

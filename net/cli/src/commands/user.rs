@@ -49,6 +49,9 @@ struct UserChange {
     directory: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     acls: Option<Vec<AclRow>>,
+    /// Only with `--if-not-exists`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    created: Option<bool>,
 }
 
 /// `credentials` is the path of the caller's own client settings.
@@ -70,6 +73,11 @@ pub(super) fn run(
         UserCommand::Describe { principal } => {
             output.print(&describe(&mut node_client, principal)?, UserDetails::text);
             return Ok(());
+        }
+        UserCommand::Add(args) if args.if_not_exists && has_password(&mut node_client, &args.name)? => {
+            let change =
+                UserChange { name: args.name.clone(), created: Some(false), ..UserChange::default() };
+            (change, "kept the password and rights of the existing user", "")
         }
         UserCommand::Add(args) => {
             check_is_new(&mut node_client, &args.name)?;
@@ -177,6 +185,7 @@ fn add(node_client: &mut NodeClient, args: &AddUserArgs, folder: &ClientFolder) 
         node_client
             .call_node(&CreateAclsRequest { acls: acls.clone() })
             .map_err(|error| unfinished("acl add", error))?;
+        grants::warn_of_groups(&args.grants, &args.groups);
     }
     if args.is_super_user {
         set_super_user(node_client, name, true).map_err(|error| unfinished("user promote", error))?;
@@ -188,6 +197,7 @@ fn add(node_client: &mut NodeClient, args: &AddUserArgs, folder: &ClientFolder) 
         super_user: Some(args.is_super_user),
         directory: Some(folder.to_string()),
         acls: Some(acl::rows(acls)),
+        created: args.if_not_exists.then_some(true),
     })
 }
 

@@ -4,6 +4,7 @@ mod admin;
 mod certificates;
 mod clients;
 mod company;
+mod grants;
 mod logins;
 mod nodes;
 mod quotas;
