@@ -1,4 +1,4 @@
-//! Runs every row of docs/rights.md with exactly its rights, and without each of them.
+//! Runs every row of docs/reference/rights.md with exactly its rights, and without each of them.
 
 use super::admin::{run_as, words};
 use crate::common::security::{SecuredCluster, SecuredNode, SecurityFiles};
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-const PAGE: &str = include_str!("../../../../../docs/rights.md");
+const PAGE: &str = include_str!("../../../../../docs/reference/rights.md");
 const SUPER_USER: &str = "a super user";
 
 /// Each example with its rights.
@@ -163,8 +163,10 @@ fn the_page_has_every_subcommand() {
     let mut paths = vec!["flumen".to_owned()];
     while let Some(path) = paths.pop() {
         let help = output_text(&flumen(&[&words(&path)[1..], &["--help"]].concat()));
-        let lines =
-            help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+        let lines = help
+            .split("\n\n")
+            .filter(|part| part.lines().next().is_some_and(|line| line.to_lowercase().ends_with("commands:")))
+            .flat_map(|part| part.lines().skip(1));
         let names = Vec::from_iter(
             lines.filter_map(|line| line.split(' ').nth(2)).filter(|name| !["", "help"].contains(name)),
         );
