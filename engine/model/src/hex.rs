@@ -6,7 +6,7 @@ pub fn encode(bytes: &[u8]) -> String {
 }
 
 /// The bytes of a text that has only pairs of digits.
-pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
+pub fn decode(text: &str) -> Option<Vec<u8>> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     text.as_bytes()
         .chunks(2)

@@ -15,6 +15,9 @@ pub struct Job {
     pub deliveries: u8,
     pub due: Option<i64>,
     pub key: Option<String>,
+    /// The bytes of `key` if they are not UTF-8, in which case it has replacement characters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_hex: Option<String>,
 }
 
 #[derive(Serialize, Default)]
@@ -68,6 +71,7 @@ impl Job {
             deliveries: job.deliveries,
             due: job.due.map(|due| due.0),
             key: job.has_key.then(|| String::from_utf8_lossy(&job.key).into_owned()),
+            key_hex: str::from_utf8(&job.key).is_err().then(|| flumen_model::hex::encode(&job.key)),
         }
     }
 }

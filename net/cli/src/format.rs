@@ -2,10 +2,10 @@
 //! as `{"hex": "…"}`.
 
 use crate::args::values::unescaped;
-use crate::print::units;
+use crate::print::{escape, units};
 use flumen_client::Record;
 use serde::{Serialize, Serializer};
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::str::FromStr;
 
 /// The output format of a record.
@@ -48,19 +48,46 @@ impl FromStr for Format {
     }
 }
 
-fn write_field(field: char, record: &Record, out: &mut impl Write) -> io::Result<()> {
+/// Where formatted records go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Destination {
+    /// A pipe or file, which gets the exact bytes.
+    Pipe,
+    /// A terminal, which a record must not be able to control.
+    Terminal,
+}
+
+impl Destination {
+    /// The kind of this process's standard output.
+    pub fn of_stdout() -> Destination {
+        if io::stdout().is_terminal() { Destination::Terminal } else { Destination::Pipe }
+    }
+
+    /// Writes bytes that a producer chose.
+    fn write(self, bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
+        match self {
+            Destination::Pipe => out.write_all(bytes),
+            Destination::Terminal => bytes.utf8_chunks().try_for_each(|chunk| {
+                out.write_all(escape::lines(chunk.valid()).as_bytes())?;
+                chunk.invalid().iter().try_for_each(|byte| write!(out, "\\x{byte:02x}"))
+            }),
+        }
+    }
+}
+
+fn write_field(field: char, record: &Record, to: Destination, out: &mut impl Write) -> io::Result<()> {
     match field {
         't' => write!(out, "{}", record.topic),
         'p' => write!(out, "{}", record.partition),
         'o' => write!(out, "{}", record.offset),
-        'k' => out.write_all(record.key.as_deref().unwrap_or_default()),
-        'v' | 's' => out.write_all(record.value.as_deref().unwrap_or_default()),
+        'k' => to.write(record.key.as_deref().unwrap_or_default(), out),
+        'v' | 's' => to.write(record.value.as_deref().unwrap_or_default(), out),
         'h' => {
             let pairs = record
                 .headers
                 .iter()
                 .map(|one| [&one.key, one.value.as_deref().unwrap_or_default()].join(&b'='));
-            out.write_all(&pairs.collect::<Vec<_>>().join(&b','))
+            to.write(&pairs.collect::<Vec<_>>().join(&b','), out)
         }
         'd' => write!(out, "{}", units::time(record.timestamp)),
         'T' => write!(out, "{}", record.timestamp.0),
@@ -106,14 +133,18 @@ struct HeaderLine<'a> {
 
 impl Format {
     /// Writes a record and a line break. It is generic, so the optimized `flumen` crate compiles it.
-    pub fn write(&self, record: &Record, out: &mut impl Write) -> io::Result<()> {
+    pub fn write(&self, record: &Record, to: Destination, out: &mut impl Write) -> io::Result<()> {
         match self {
-            Format::Value => out.write_all(record.value.as_deref().unwrap_or_default())?,
-            Format::Json => serde_json::to_writer(&mut *out, &line(record))?,
+            Format::Value => to.write(record.value.as_deref().unwrap_or_default(), out)?,
+            Format::Json => match to {
+                Destination::Pipe => serde_json::to_writer(&mut *out, &line(record))?,
+                // JSON itself escapes neither C1 nor bidirectional controls.
+                Destination::Terminal => to.write(&serde_json::to_vec(&line(record))?, out)?,
+            },
             Format::Template(pieces) => {
                 return pieces.iter().try_for_each(|(text, field)| {
                     out.write_all(text.as_bytes())?;
-                    write_field(*field, record, out)
+                    write_field(*field, record, to, out)
                 });
             }
         }
@@ -161,7 +192,7 @@ mod tests {
 
     fn written(format: Format, record: &Record) -> Vec<u8> {
         let mut out = Vec::new();
-        format.write(record, &mut out).unwrap();
+        format.write(record, Destination::Pipe, &mut out).unwrap();
         out
     }
 

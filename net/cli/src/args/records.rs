@@ -14,7 +14,8 @@ pub enum Acks {
     /// Do not wait for an acknowledgement.
     #[value(alias = "0")]
     None,
-    /// When the leader has the record on stable storage.
+    /// When a majority of the replicas have the record on stable storage, whatever the topic's durability
+    /// setting. Unlike quorum, it does not enforce min.insync.replicas.
     #[value(alias = "1")]
     Leader,
     /// When a majority of the replicas have the record: on stable storage, unless the topic's durability
@@ -38,6 +39,13 @@ pub enum Compression {
     Zstd,
 }
 
+/// A format of input lines that describes whole records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum InputFormat {
+    /// One object per line, as `flumen consume --json` prints it.
+    Json,
+}
+
 /// `KEY=VALUE`, `KEY:VALUE`, or a key alone.
 fn header(text: &str) -> Result<Header, String> {
     let (key, value) = text.split_once(['=', ':']).map_or((text, None), |(key, value)| (key, Some(value)));
@@ -50,26 +58,39 @@ fn header(text: &str) -> Result<Header, String> {
 #[command(after_help = "\
 Each line becomes a record, without its line break (LF or CR LF). Exits once every record is acknowledged.
 
+With --format json, a record keeps its key, value, headers, timestamp and partition; only the value is
+required. Retention counts from that timestamp, so old records need a long enough retention.ms.
+
 Examples:
   echo hello | flumen produce greetings
   echo opened | flumen produce ledger --partition 0 --expect-offset 42
-  flumen produce orders --file orders.txt --key-separator : --compression zstd")]
+  flumen produce orders --file orders.txt --key-separator : --compression zstd
+  flumen consume orders --from start --to-end --json | flumen produce copy --format json")]
 pub struct ProduceArgs {
     /// The topic.
     pub topic: String,
     /// Read lines from this file [default: -, standard input].
     #[arg(long, value_name = "FILE", value_parser = existing_path())]
     pub file: Option<PathBuf>,
+    /// Read each line as a whole record in this format, instead of as a value.
+    #[arg(long, value_enum, conflicts_with_all = ["key_separator", "null", "raw"])]
+    pub format: Option<InputFormat>,
+    /// Ignore the partitions in the JSON, and choose them by key. Use it if the partition count differs.
+    #[arg(long, requires = "format")]
+    pub repartition: bool,
     /// Produce to this partition [default: chosen by key, or round-robin for records without a key].
     #[arg(short, long, value_name = "P", value_parser = partition)]
     pub partition: Option<PartitionNumber>,
     /// Append only if the partition ends at this offset, and stop as soon as another producer writes to it. A
     /// refusal names the real end, and exits with 73. A topic with several partitions needs --partition.
-    #[arg(long, alias = "expected-offset", value_name = "OFFSET", value_parser = clap::value_parser!(u64).range(..=i64::MAX as u64), conflicts_with_all = ["acks", "skip_too_large"])]
+    #[arg(long, alias = "expected-offset", value_name = "OFFSET")]
+    #[arg(value_parser = clap::value_parser!(u64).range(..=i64::MAX as u64))]
+    #[arg(conflicts_with_all = ["acks", "skip_too_large"])]
     pub expect_offset: Option<u64>,
     /// Split each line into key and value at the first occurrence of this text. \t is a tab, and \x1f is that
     /// byte.
-    #[arg(short = 'K', long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(short = 'K', long, value_name = "TEXT")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub key_separator: Option<String>,
     /// The key for records whose line has none.
     #[arg(short, long, value_name = "TEXT")]
@@ -86,7 +107,8 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "TIME", value_parser = super::values::due_time, conflicts_with = "delay")]
     pub at: Option<flumen_model::UnixMillis>,
     /// Produce empty values as null (tombstones). With --null=TEXT, values equal to TEXT are null.
-    #[arg(short = 'Z', long, aliases = ["tombstone", "null-marker"], value_name = "TEXT", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    #[arg(short = 'Z', long, aliases = ["tombstone", "null-marker"], value_name = "TEXT")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "")]
     pub null: Option<String>,
     /// Keep every byte except the line feed, including carriage returns and a byte order mark.
     #[arg(long)]
@@ -105,11 +127,14 @@ pub struct ProduceArgs {
 /// `flumen consume`
 #[derive(Args, Clone, Debug, Default)]
 #[command(after_help = "\
-Prints records as they arrive, until interrupted. Consumers with the same --group share the partitions and resume from the
-group's committed offsets; --from then only applies to a new group.
+Prints records as they arrive, until interrupted. Consumers with the same --group share the partitions and
+resume from the group's committed offsets; --from then only applies to a new group.
 
-A position is start, end, an offset, or a time: 2026-12-21, '2026-12-21 03:00' (local time unless a zone is given),
-@yesterday, @-1h30m, or @SECONDS or @MILLISECONDS since 1970.
+On a terminal, control characters and bytes that are not UTF-8 are escaped. A pipe or file gets the exact
+bytes.
+
+A position is start, end, an offset, or a time: 2026-12-21, '2026-12-21 03:00' (local time unless a zone is
+given), @yesterday, @-1h30m, or @SECONDS or @MILLISECONDS since 1970.
 
 Examples:
   flumen consume orders --group billing --from start
@@ -131,7 +156,10 @@ pub struct ConsumeArgs {
     #[arg(short, long, value_name = "P", value_parser = partition)]
     pub partition: Option<PartitionNumber>,
     /// Where to start.
-    #[arg(short = 'o', long, aliases = ["offset", "since"], value_name = "POSITION", allow_hyphen_values = true, default_value = "end", default_value_ifs = [("from_beginning", ArgPredicate::from("true"), "start"), ("until", ArgPredicate::IsPresent, "start")])]
+    #[arg(short = 'o', long, aliases = ["offset", "since"], value_name = "POSITION")]
+    #[arg(allow_hyphen_values = true)]
+    #[arg(default_value = "end", default_value_if("from_beginning", "true", "start"))]
+    #[arg(default_value_if("until", ArgPredicate::IsPresent, "start"))]
     pub from: OffsetSpec,
     /// Same as --from start.
     #[arg(long, conflicts_with = "from")]
@@ -143,7 +171,8 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     pub until: Option<OffsetSpec>,
     /// Print the newest N records, oldest first, and stop.
-    #[arg(long, alias = "tail", value_name = "N", conflicts_with_all = ["from", "from_beginning", "group", "subscription", "count"])]
+    #[arg(long, alias = "tail", value_name = "N")]
+    #[arg(conflicts_with_all = ["from", "from_beginning", "group", "subscription", "count"])]
     pub last: Option<u64>,
     /// With --last: print N records from each partition.
     #[arg(long, requires = "last")]
@@ -161,6 +190,7 @@ pub struct ConsumeArgs {
     pub format: Format,
     /// Print a null value (a tombstone) as NULL, or with --null=TEXT as TEXT [default: as an empty value].
     /// JSON always has null.
-    #[arg(short = 'Z', long, value_name = "TEXT", num_args = 0..=1, require_equals = true, default_missing_value = "NULL")]
+    #[arg(short = 'Z', long, value_name = "TEXT")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "NULL")]
     pub null: Option<String>,
 }

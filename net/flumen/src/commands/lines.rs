@@ -13,6 +13,7 @@ pub(crate) struct Lines<R> {
     reader: R,
     name: String,
     line: Vec<u8>,
+    line_bytes_max: usize,
     number: u64,
     bytes: u64,
     /// The previous line was too long, and its remainder has not been read yet.
@@ -22,7 +23,20 @@ pub(crate) struct Lines<R> {
 impl<R: BufRead> Lines<R> {
     /// Reads the lines of `reader`, which is called `name` in errors.
     pub(crate) fn new(reader: R, name: impl Into<String>) -> Lines<R> {
-        Lines { reader, name: name.into(), line: Vec::new(), number: 0, bytes: 0, is_mid_line: false }
+        Lines {
+            reader,
+            name: name.into(),
+            line: Vec::new(),
+            line_bytes_max: LINE_BYTES_MAX,
+            number: 0,
+            bytes: 0,
+            is_mid_line: false,
+        }
+    }
+
+    /// Raises the limit, for a format whose lines are longer than their records.
+    pub(crate) fn allow_line_bytes(&mut self, bytes: usize) {
+        self.line_bytes_max = bytes;
     }
 
     /// The next line without its line feed. The last line need not have one.
@@ -31,7 +45,7 @@ impl<R: BufRead> Lines<R> {
         if std::mem::take(&mut self.is_mid_line) {
             self.bytes += self.reader.skip_until(b'\n').map_err(|error| self.failed(&error))? as u64;
         }
-        let bound = LINE_BYTES_MAX as u64 + 2;
+        let bound = self.line_bytes_max as u64 + 2;
         let read = self.reader.by_ref().take(bound).read_until(b'\n', &mut self.line);
         let read = read.map_err(|error| self.failed(&error))?;
         if read == 0 {
@@ -40,7 +54,7 @@ impl<R: BufRead> Lines<R> {
         self.number += 1;
         self.bytes += read as u64;
         let has_ended = self.line.pop_if(|last| *last == b'\n').is_some();
-        if self.line.len() > LINE_BYTES_MAX {
+        if self.line.len() > self.line_bytes_max {
             self.is_mid_line = !has_ended;
             let message = format!(
                 "{} line {}: the line exceeds the maximum record size of {LINE_BYTES_MAX} bytes",

@@ -1,12 +1,14 @@
 //! `flumen produce`: produces one record per line, waits for all results, and prints how many records were
 //! written.
 
+mod json;
+
 use super::lines::{Lines, as_text, has_bare_carriage_return, split};
 use crate::logging::StallNotes;
 use flumen_admin::node_client::now;
 use flumen_admin::node_client::{NodeClient, client};
 use flumen_admin::status;
-use flumen_cli::args::records::{Acks, Compression, ProduceArgs};
+use flumen_cli::args::records::{Acks, Compression, InputFormat, ProduceArgs};
 use flumen_cli::args::values::unescaped;
 use flumen_cli::commands::{credentials, is_compacted, is_queue};
 use flumen_cli::exit::Exit;
@@ -96,6 +98,11 @@ impl Input {
         }
     }
 
+    /// Names the latest line in an error.
+    fn locate(&self, error: &Error) -> Error {
+        Error::new(error.code, format!("{}: {}", self.lines.location(), error.message))
+    }
+
     fn open(file: Option<&Path>) -> Result<Input> {
         let of = |reader: Box<dyn Read>, name: &str| {
             Lines::new(BufReader::with_capacity(READ_BYTES, reader), name)
@@ -130,6 +137,7 @@ struct LineProducer {
     template: NewRecord,
     separator: Option<String>,
     is_compacted: bool,
+    partitions: usize,
     /// A larger record may be rejected, so it is sent synchronously. That way its line number is known, and
     /// no later line is written.
     safe_record_bytes: usize,
@@ -163,9 +171,6 @@ impl LineProducer {
             ..defaults
         })?;
         producer.time_out_only_without_progress();
-        let header_bytes = |header: &Header| {
-            HEADER_LENGTHS_BYTES + header.key.len() + header.value.as_ref().map_or(0, |value| value.len())
-        };
         let pattern = NewRecord {
             partition: args.partition.or(args.expect_offset.map(|_| PartitionNumber(0))),
             key: args.key.clone().map(Into::into),
@@ -178,8 +183,8 @@ impl LineProducer {
             template: pattern,
             separator,
             is_compacted: is_compacted(&topic),
-            safe_record_bytes: safe_record_bytes
-                .saturating_sub(args.header.iter().chain(&due_header(args)).map(header_bytes).sum()),
+            partitions: topic.partitions.len(),
+            safe_record_bytes,
             sent: 0,
             sent_bytes: 0,
             skipped: 0,
@@ -188,23 +193,50 @@ impl LineProducer {
         })
     }
 
-    fn send(&mut self, key: Option<&[u8]>, value: &[u8], args: &ProduceArgs) -> Result<()> {
+    fn send_text(&mut self, key: Option<&[u8]>, value: &[u8], args: &ProduceArgs) -> Result<()> {
         let mut record = self.template.clone();
-        record.headers.extend(due_header(args));
         record.key = key.map(|key| key.to_vec().into()).or(record.key);
+        record.value =
+            (args.null.as_deref().map(str::as_bytes) != Some(value)).then(|| value.to_vec().into());
+        self.send(record, args)
+    }
+
+    fn send_json(&mut self, line: &[u8], args: &ProduceArgs) -> Result<()> {
+        if line.trim_ascii().is_empty() {
+            return Ok(());
+        }
+        let mut record = json::record(line, &self.template, !args.repartition)?;
+        if let Some(number) = record.partition.filter(|number| number.0 as usize >= self.partitions) {
+            let message = format!(
+                "topic {} has no partition {number}; add partitions, or choose them by key with \
+                 --repartition",
+                args.topic
+            );
+            return Err(Error::new(Code::InvalidRequest, message));
+        }
+        // The flags replace the due time of a saved job.
+        if args.delay.is_some() || args.at.is_some() {
+            record.headers.retain(|header| header.key != DUE_HEADER);
+        }
+        self.send(record, args)
+    }
+
+    fn send(&mut self, mut record: NewRecord, args: &ProduceArgs) -> Result<()> {
+        record.headers.extend(due_header(args));
         // The node would reject the whole batch, and not know the line number.
         if self.is_compacted && record.key.is_none() {
+            let source = if args.format.is_some() { "the field \"key\"" } else { "--key-separator" };
             let message = format!(
                 "the record has no key, which the compacted topic {} requires; give it one with \
-                 --key-separator or --key",
+                 {source} or --key",
                 args.topic
             );
             return Err(Error::new(Code::InvalidBatch, message));
         }
-        record.value =
-            (args.null.as_deref().map(str::as_bytes) != Some(value)).then(|| value.to_vec().into());
         let bytes: usize = record.key.iter().chain(&record.value).map(|part| part.len()).sum();
-        match (args.expect_offset.map(|first| Offset(first + self.sent)), bytes > self.safe_record_bytes) {
+        let is_large =
+            bytes + record.headers.iter().map(header_bytes).sum::<usize>() > self.safe_record_bytes;
+        match (args.expect_offset.map(|first| Offset(first + self.sent)), is_large) {
             (None, true) => self.producer.send_record(&record).map(drop),
             (None, false) => self.producer.send(&record).map(drop),
             (Some(expected), true) => self.producer.append_at(&[record], expected).map(drop),
@@ -232,17 +264,19 @@ impl LineProducer {
             }
         };
         let (line, lost) = if args.raw { (line, None) } else { as_text(line, is_first) };
+        if matches!(args.format, Some(InputFormat::Json)) {
+            self.send_json(line, args).map_err(|error| input.locate(&error))?;
+            return Ok(true);
+        }
         let has_carriage_return =
             !args.raw && !input.warned.carriage_return && has_bare_carriage_return(line);
         let (key, value) = split(line, self.separator.as_deref().map(str::as_bytes));
         let lacks_separator =
             key.is_none() && self.separator.as_ref().is_some_and(|separator| !separator.is_empty());
         let may_mean_tombstone = self.is_compacted && value.is_empty() && args.null.is_none();
-        let sent = self.send(key, value, args);
+        let sent = self.send_text(key, value, args);
         input.warn_of_carriage_return(has_carriage_return);
-        sent.map_err(|error| {
-            Error::new(error.code, format!("{}: {}", input.lines.location(), error.message))
-        })?;
+        sent.map_err(|error| input.locate(&error))?;
         if let Some(lost) = lost.filter(|_| !has_carriage_return) {
             let text =
                 format_args!("had {lost} removed, and later lines may too; use --raw to keep every byte");
@@ -307,6 +341,10 @@ impl LineProducer {
             }
         }
     }
+}
+
+fn header_bytes(header: &Header) -> usize {
+    HEADER_LENGTHS_BYTES + header.key.len() + header.value.as_ref().map_or(0, |value| value.len())
 }
 
 /// The topic's maximum batch size: its own limit, otherwise the node's. Nodes of earlier releases do not
@@ -384,6 +422,9 @@ fn producer_settings(args: &ProduceArgs) -> ProducerSettings {
 pub(crate) fn run(args: &ProduceArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     StallNotes::All.enable();
     let mut input = Input::open(args.file.as_deref())?;
+    if args.format == Some(InputFormat::Json) {
+        input.lines.allow_line_bytes(json::LINE_BYTES_MAX);
+    }
     let mut producer = LineProducer::open(args, servers)?;
     let began = Instant::now();
     let read = producer.send_all(&mut input, args);

@@ -2,7 +2,7 @@
 //! its caller while a pipe is full.
 
 use bytes::{Buf, BufMut, BytesMut};
-use flumen_cli::format::Format;
+use flumen_cli::format::{Destination, Format};
 use flumen_client::Record;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -16,6 +16,7 @@ const ATOMIC_BYTES: usize = 4096;
 
 /// A buffer of formatted records that have not been written yet.
 pub(super) struct Output {
+    destination: Destination,
     chunk_bytes: usize,
     bytes: BytesMut,
     /// The records in `bytes`, and the number of unwritten bytes of each.
@@ -28,6 +29,7 @@ impl Output {
     /// With `may_block`, writes are larger and need fewer system calls.
     pub(super) fn new(may_block: bool) -> Output {
         Output {
+            destination: Destination::of_stdout(),
             chunk_bytes: if may_block { CHUNK_BYTES } else { ATOMIC_BYTES },
             bytes: BytesMut::new(),
             records: VecDeque::new(),
@@ -38,7 +40,9 @@ impl Output {
 
     pub(super) fn add(&mut self, record: Record, format: &Format) {
         let before = self.bytes.len();
-        format.write(&record, &mut (&mut self.bytes).writer()).expect("writing to memory cannot fail");
+        format
+            .write(&record, self.destination, &mut (&mut self.bytes).writer())
+            .expect("writing to memory cannot fail");
         self.left_bytes.push_back(self.bytes.len() - before);
         self.records.push_back(record);
     }

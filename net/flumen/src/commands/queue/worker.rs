@@ -8,7 +8,7 @@ use flumen_admin::node_client::{NodeClient, settings};
 use flumen_cli::args::queue::WorkerArgs;
 use flumen_cli::commands::credentials::security;
 use flumen_cli::exit::Exit;
-use flumen_cli::format::Format;
+use flumen_cli::format::{Destination, Format};
 use flumen_cli::print::{self, OutputFormat};
 use flumen_client::{Client, Job, Servers, Worker, WorkerSettings};
 use flumen_model::{Code, Error, Result};
@@ -103,8 +103,9 @@ impl Intake<'_> {
 }
 
 async fn print_all(mut intake: Intake<'_>, worker: &mut Worker, format: &Format) -> Result<()> {
+    let destination = Destination::of_stdout();
     while let Some(job) = intake.next(worker, false).await? {
-        if !print(&job, format).await? {
+        if !print(&job, format, destination).await? {
             return ignore_lost_lock(worker.put_back(job).await);
         }
         ignore_lost_lock(worker.accept(job).await)?;
@@ -157,9 +158,9 @@ async fn run_all(command: &str, mut intake: Intake<'_>, worker: &mut Worker, for
 }
 
 /// Prints a record. Returns false if the output is closed.
-async fn print(job: &Job, format: &Format) -> Result<bool> {
+async fn print(job: &Job, format: &Format, destination: Destination) -> Result<bool> {
     let mut text = Vec::new();
-    format.write(job, &mut text).expect("writing to memory cannot fail");
+    format.write(job, destination, &mut text).expect("writing to memory cannot fail");
     // A slow reader must not block the runtime, which renews this record's lock and releases the buffered
     // records.
     let written = tokio::task::spawn_blocking(move || {
@@ -180,7 +181,7 @@ fn input_of(job: &Job, format: &Format) -> Vec<u8> {
     let mut input = Vec::new();
     match format {
         Format::Value => input.extend_from_slice(job.value.as_deref().unwrap_or_default()),
-        _ => format.write(job, &mut input).expect("writing to memory cannot fail"),
+        _ => format.write(job, Destination::Pipe, &mut input).expect("writing to memory cannot fail"),
     }
     input
 }
