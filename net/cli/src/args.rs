@@ -3,8 +3,10 @@
 
 pub mod acl;
 pub mod cluster;
+pub mod context;
 pub mod dev;
 pub mod drive;
+mod help;
 mod hints;
 pub mod manual;
 pub mod mirror;
@@ -26,6 +28,7 @@ mod tests;
 
 use crate::exit;
 use acl::AclCommand;
+use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
 use cluster::ClusterCommand;
 use flumen_bench::BenchArgs;
@@ -45,30 +48,47 @@ use topic::{GroupCommand, TopicCommand};
 use transaction::TransactionCommand;
 use user::UserCommand;
 
-/// A durable log in one binary.
+/// The variable that stands in for --server.
+pub(crate) const SERVER_VARIABLE: &str = "FLUMEN_SERVER";
+
+/// The value of an environment variable. An empty one counts as unset.
+pub(crate) fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+/// The global flags and a subcommand.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "flumen",
     version = env!("FLUMEN_VERSION"),
-    about = "A durable log in one binary.",
-    long_about = "A durable, partitioned log that speaks the Kafka protocol. It runs on one node or \
-        replicated across several, and acknowledges records only after they are on disk.",
-    after_help = "Start with `flumen quickstart`. `flumen COMMAND --help` shows examples.",
+    about = "A Kafka-compatible broker in one binary.",
+    long_about = "A Kafka-compatible broker in one binary. It runs on one node or replicated across \
+        several, and by default acknowledges records only after they are on disk.",
+    max_term_width = help::COLUMNS_MAX,
+    after_help = "Start with `flumen dev` or `flumen quickstart`. `flumen COMMAND --help` shows examples.",
     after_long_help = exit::help(),
     arg_required_else_help = true,
     subcommand_required = true
 )]
 pub struct CommandLine<C: Subcommand> {
     /// The node to connect to: host, port or host:port, or a comma-separated list of them [default:
-    /// $FLUMEN_SERVER, the servers of --credentials, or 127.0.0.1:9644].
-    #[arg(id = "node", short = 'b', short_alias = 's', long = "server", aliases = ["bootstrap-server", "brokers", "broker-list"], global = true, value_name = "ADDR", value_parser = values::servers)]
+    /// $FLUMEN_SERVER, the servers of --credentials, those of the context, or 127.0.0.1:9644].
+    #[arg(id = "node", short = 'b', long = "server", value_name = "ADDR", value_parser = values::servers)]
+    #[arg(short_alias = 's', aliases = ["bootstrap-server", "brokers", "broker-list"])]
+    #[arg(global = true, help_heading = help::GLOBAL_OPTIONS)]
     pub node: Option<Servers>,
     /// The folder or client.toml with the TLS settings and the login for a secured node [default:
-    /// $FLUMEN_CREDENTIALS].
-    #[arg(id = "credentials_path", long = "credentials", global = true, value_name = "PATH", value_parser = values::existing_path())]
+    /// $FLUMEN_CREDENTIALS, or those of the context].
+    #[arg(id = "credentials_path", long = "credentials", value_name = "PATH")]
+    #[arg(value_parser = values::existing_path(), global = true, help_heading = help::GLOBAL_OPTIONS)]
     pub credentials: Option<std::path::PathBuf>,
+    /// The saved cluster to connect to, unless a flag or variable names a server [default: $FLUMEN_CONTEXT,
+    /// or that of `flumen context use`].
+    #[arg(id = "context_name", long = "context", value_name = "NAME")]
+    #[arg(global = true, help_heading = help::GLOBAL_OPTIONS)]
+    pub context: Option<String>,
     /// Print JSON instead of text.
-    #[arg(id = "print_json", long = "json", global = true)]
+    #[arg(id = "print_json", long = "json", global = true, help_heading = help::GLOBAL_OPTIONS)]
     pub json: bool,
     /// The subcommand.
     #[command(subcommand)]
@@ -79,12 +99,12 @@ pub struct CommandLine<C: Subcommand> {
 pub type Cli = CommandLine<Command>;
 
 impl Cli {
-    /// The bootstrap nodes, which are tried in order until one responds.
+    /// The bootstrap nodes if no context applies. They are tried in order until one responds.
     pub fn servers(&self, of_credentials: Option<&Servers>) -> flumen_model::Result<Servers> {
-        match (&self.node, std::env::var_os("FLUMEN_SERVER").filter(|text| !text.is_empty())) {
+        match (&self.node, variable(SERVER_VARIABLE)) {
             (Some(given), _) => Ok(given.clone()),
             (None, Some(text)) => values::servers(&text.to_string_lossy()).map_err(|error| {
-                flumen_model::Error::new(error.code, format!("FLUMEN_SERVER: {}", error.message))
+                flumen_model::Error::new(error.code, format!("{SERVER_VARIABLE}: {}", error.message))
             }),
             (None, None) => Ok(of_credentials
                 .cloned()
@@ -124,6 +144,9 @@ pub enum Command {
     /// Keep the older records of topics in S3 or in a directory.
     #[command(subcommand)]
     Tiering(tiering::TieringCommand),
+    /// Save the servers and credentials of clusters under names, and switch between them.
+    #[command(subcommand, alias = "contexts")]
+    Context(context::ContextCommand),
     /// Show the status of a running node and its shards.
     Status,
     /// Watch the load, latency and free disk space of all nodes, and the busiest topics and clients.
@@ -194,7 +217,12 @@ pub fn parse(
     let args = rewrite_bench_json_flag(args.into_iter().map(Into::into).collect());
     parse_record_command(&args)
         .map_or_else(|| Cli::try_parse_from(&args), Ok)
-        .map_err(hints::add)
+        .map_err(|error| match error.kind() {
+            ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                help::command().try_get_matches_from(&args).err().unwrap_or(error)
+            }
+            _ => hints::add(error, &args),
+        })
         .and_then(hints::reject_server_without_listener)
 }
 
@@ -208,12 +236,12 @@ enum RecordCommand {
 /// Parses a valid `produce` or `consume`. Defining all other subcommands would take longer than sending a
 /// record.
 fn parse_record_command(args: &[OsString]) -> Option<Cli> {
-    let CommandLine { node, credentials, json, command } = CommandLine::try_parse_from(args).ok()?;
+    let CommandLine { node, credentials, context, json, command } = CommandLine::try_parse_from(args).ok()?;
     let command = match command {
         RecordCommand::Produce(args) => Command::Produce(args),
         RecordCommand::Consume(args) => Command::Consume(args),
     };
-    Some(Cli { node, credentials, json, command })
+    Some(Cli { node, credentials, context, json, command })
 }
 
 /// The `bench` flag that names the JSON report file.
@@ -221,7 +249,11 @@ const JSON_FILE_FLAG: &str = "json-file";
 
 /// In `bench`, `--json FILE` names the report file, and `--json` without a file is the global flag.
 fn rewrite_bench_json_flag(mut args: Vec<OsString>) -> Vec<OsString> {
-    let Some(bench) = args.iter().skip(1).position(|arg| arg == "bench") else { return args };
+    // A context may be named `bench`, and the arguments after `--` belong to the command of `flumen dev`.
+    let mut pairs = args.windows(2).take_while(|pair| pair[1] != "--");
+    let Some(bench) = pairs.position(|pair| pair[1] == "bench" && pair[0] != "--context") else {
+        return args;
+    };
     for at in bench + 1..args.len() {
         let Some(text) = args[at].to_str() else { continue };
         let named = text.strip_prefix("--json=").map(|file| format!("--{JSON_FILE_FLAG}={file}"));

@@ -4,6 +4,7 @@
 mod acl;
 mod admin_operations;
 mod cluster;
+mod context;
 pub mod credentials;
 mod group;
 mod live_settings;
@@ -33,9 +34,13 @@ use flumen_model::Result;
 
 /// Loads the credentials, checks the user's rights for the subcommand, and returns the nodes to connect to.
 pub fn servers(cli: &Cli) -> Result<Servers> {
-    let servers = credentials::load(cli)?;
-    rights::check(&cli.command, &servers)?;
-    Ok(servers)
+    Ok(target(cli)?.servers)
+}
+
+fn target(cli: &Cli) -> Result<credentials::Target> {
+    let target = credentials::load(cli)?;
+    rights::check(&cli.command, &target.servers)?;
+    Ok(target)
 }
 
 /// Runs one of this crate's subcommands.
@@ -47,7 +52,11 @@ pub fn run(cli: &Cli) -> Result<Exit> {
         Command::Topic(command) => topic::run(command, &servers()?, output)?,
         Command::Group(command) => group::run(command, &servers()?, output)?,
         Command::Security(command) => security::run(command, servers, output)?,
-        Command::User(command) => user::run(command, &servers()?, credentials::path(cli).as_deref(), output)?,
+        Command::User(command) => {
+            let target = target(cli)?;
+            user::run(command, &target.servers, target.credentials.as_deref(), output)?
+        }
+        Command::Context(command) => context::run(command, cli, output)?,
         Command::Acl(command) => acl::run(command, &servers()?, output)?,
         Command::Transaction(command) => transaction::run(command, &servers()?, output)?,
         Command::Tiering(command) => tiering::run(command, &servers()?, output)?,

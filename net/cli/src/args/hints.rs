@@ -3,6 +3,7 @@
 
 use super::{Cli, Command};
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
+use std::ffi::OsString;
 
 const HINTS: &[(&[&str], &str)] = &[
     (&["--topic", "-t"], "the topic is a positional argument: flumen consume orders"),
@@ -23,10 +24,7 @@ const HINTS: &[(&[&str], &str)] = &[
     (&["--include", "--whitelist"], "a topic can be a pattern: flumen consume 'orders-*', or use --regex"),
     (&["-G"], "use `flumen consume TOPIC --group NAME`"),
     (&["-f", "-l"], "produce reads a file with --file, and keys with --key-separator"),
-    (
-        &["--if-not-exists", "--if-exists"],
-        "check first: flumen topic describe orders || flumen topic create orders",
-    ),
+    (&["--if-exists"], "check first: flumen topic describe orders && flumen topic delete orders"),
     (
         &["--timeout-ms"],
         "stop consuming with --to-end, --count or --until, or use timeout(1) for a time limit",
@@ -37,21 +35,47 @@ const HINTS: &[(&[&str], &str)] = &[
     ),
     (&["--all-topics"], "without --topic, a reset applies to all topics that the group has consumed"),
     (&["--password"], "other users can read a process's arguments; use --password-file or --credentials"),
-    (&["--follow"], "consume follows the topic by default"),
+    (&["version"], "use `flumen --version`"),
+    (&["profile", "--profile"], "clusters are saved with `flumen context add`, and chosen with --context"),
     (&["--zookeeper", "-X"], "use --server to name a node"),
 ];
 
+/// Hints that apply only if the command line also has one of the first words. The first match is used.
+const SCOPED_HINTS: &[(&[&str], &[&str], &str)] = &[
+    (&["queue"], &["create", "add"], "a queue is a topic: use `flumen topic create NAME --queue`"),
+    (&["queue"], &["list", "ls"], "`flumen queue stats` lists the queues"),
+    (&["queue"], &["describe"], "use `flumen queue stats NAME`, or `flumen topic describe NAME`"),
+    (&["queue"], &["delete", "rm"], "a queue is a topic: use `flumen topic delete NAME`"),
+    (
+        &["--last", "--tail"],
+        &["--follow"],
+        "--last stops at the end; to print recent records and then follow, use --from @-5m instead",
+    ),
+    (&["consume"], &["--follow"], "consume follows the topic by default"),
+];
+
+fn find(typed: &str, args: &[OsString]) -> Option<&'static str> {
+    let words = Vec::from_iter(args.iter().filter_map(|arg| arg.to_str()?.split('=').next()));
+    for (scope, spellings, hint) in SCOPED_HINTS {
+        if spellings.contains(&typed) && scope.iter().any(|word| words.contains(word)) {
+            return Some(hint);
+        }
+    }
+    HINTS.iter().find(|(spellings, _)| spellings.contains(&typed)).map(|(_, hint)| *hint)
+}
+
 /// Adds a hint to an error about an unknown flag or subcommand, if there is one.
-pub(super) fn add(mut error: Error) -> Error {
+pub(super) fn add(mut error: Error, args: &[OsString]) -> Error {
     let typed = match error.kind() {
         ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg),
         ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand),
         _ => None,
     };
     let typed = typed.map(ToString::to_string).unwrap_or_default();
-    if let Some((_, hint)) = HINTS.iter().find(|(spellings, _)| spellings.contains(&typed.as_str())) {
+    if let Some(hint) = find(&typed, args) {
+        error.remove(ContextKind::SuggestedSubcommand);
         error.remove(ContextKind::SuggestedArg);
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![(*hint).into()]));
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
     }
     error
 }
@@ -59,6 +83,11 @@ pub(super) fn add(mut error: Error) -> Error {
 /// Rejects --server for a subcommand that starts a node and has no listen address: the user most likely meant
 /// --native.
 pub(super) fn reject_server_without_listener(cli: Cli) -> Result<Cli, Error> {
+    if matches!(cli.command, Command::Dev(_)) && cli.node.is_some() {
+        let message = "--server names a node to connect to, but `flumen dev` starts its own; to avoid the \
+            default ports, use --free-ports\n";
+        return Err(Error::raw(ErrorKind::ArgumentConflict, message));
+    }
     let has_address = match &cli.command {
         Command::Start(start) => start.config.overrides().iter().any(|given| given.path == "native"),
         Command::Quickstart(quickstart) => quickstart.native.is_some(),

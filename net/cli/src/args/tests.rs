@@ -107,6 +107,9 @@ fn bench_json_with_a_file_names_the_report_and_without_one_selects_the_output_fo
     assert_eq!(report("flumen bench --json ack"), (None, true));
     assert_eq!(report("flumen --json bench ack --rounds 3"), (None, true));
     assert!(parsed("flumen --json consume bench").json);
+    assert!(parsed("flumen --context bench --json topic list").json);
+    let Command::Dev(dev) = parsed("flumen dev -- make bench --json r").command else { panic!("not dev") };
+    assert_eq!(dev.command, ["make", "bench", "--json", "r"]);
 }
 
 #[test]

@@ -1,25 +1,61 @@
-//! The security settings with which this process connects to nodes, from `--credentials`.
+//! The servers and security settings with which this process connects, from flags, variables or a context.
 
 pub use flumen_admin::credentials::{hint, is_denied, security, set};
 
-use crate::args::Cli;
+use super::context;
+use crate::args::{Cli, SERVER_VARIABLE, variable};
+use crate::print;
 use flumen_client::{Security, Servers};
 use flumen_model::{Error, Result};
 use std::path::PathBuf;
 
-const VARIABLE: &str = "FLUMEN_CREDENTIALS";
+pub(super) const VARIABLE: &str = "FLUMEN_CREDENTIALS";
 
-/// Reads the credentials for all later connections, and returns the nodes to connect to.
-pub fn load(cli: &Cli) -> Result<Servers> {
-    set(read(cli)?);
-    cli.servers(security().servers())
+/// The cluster that a subcommand connects to.
+pub(super) struct Target {
+    pub(super) servers: Servers,
+    /// The settings file or folder that was read.
+    pub(super) credentials: Option<PathBuf>,
+}
+
+/// Chooses the cluster, and reads the credentials for all later connections.
+pub(super) fn load(cli: &Cli) -> Result<Target> {
+    let mut security = read(cli)?;
+    let mut target = Target { servers: cli.servers(security.servers())?, credentials: path(cli) };
+    // A context's login must never reach another server, so an override leaves the contexts file unread.
+    if let Some(source) = server_override(cli, &security) {
+        if let Some(name) = &cli.context {
+            let servers = &target.servers;
+            print::note(&format!("warning: --context {name} is not used, because {source} names {servers}"));
+        }
+    } else if let Some(context) = context::selected(cli)? {
+        target.servers = context.servers;
+        if let (None, Some(path)) = (&target.credentials, context.credentials) {
+            security = Security::from_file(&path)
+                .map_err(|error| Error::new(error.code, format!("context {}: {error}", context.name)))?;
+            target.credentials = Some(path);
+        }
+    }
+    set(security);
+    Ok(target)
+}
+
+/// The flag or variable that names the servers, if any does.
+fn server_override(cli: &Cli, security: &Security) -> Option<&'static str> {
+    if cli.node.is_some() {
+        Some("--server")
+    } else if variable(SERVER_VARIABLE).is_some() {
+        Some(SERVER_VARIABLE)
+    } else if security.servers().is_some() {
+        Some(if cli.credentials.is_some() { "--credentials" } else { VARIABLE })
+    } else {
+        None
+    }
 }
 
 /// The settings file or folder that the flag or the environment names.
 pub fn path(cli: &Cli) -> Option<PathBuf> {
-    cli.credentials
-        .clone()
-        .or_else(|| std::env::var_os(VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from))
+    cli.credentials.clone().or_else(|| variable(VARIABLE).map(PathBuf::from))
 }
 
 fn read(cli: &Cli) -> Result<Security> {

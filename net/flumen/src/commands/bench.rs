@@ -20,6 +20,10 @@ use std::sync::Arc;
 /// Runs `flumen bench` with the global flags. If --server names several nodes, only the first is loaded.
 /// Without --server the benchmark starts its own nodes, whatever the credentials name.
 pub(crate) fn run(args: &BenchArgs, cli: &Cli) -> ExitCode {
+    if cli.context.is_some() {
+        print::report_error("the benchmark uses no context; name a running node with --server");
+        return flumen_cli::exit::Exit::Usage.into();
+    }
     let mut args = args.clone();
     if let Some(servers) = &cli.node {
         args.common.server = servers.addresses().first().cloned();

@@ -158,7 +158,6 @@ fn flags_of_other_tools_get_a_hint_and_typos_are_refused() {
         ("check ~/no-such-directory", 64, "error: /"),
         ("produce t --file ~other/x", 64, "without ~"),
         ("consume t -o @20261221", 64, "2026-12-21"),
-        ("topic create t --if-not-exists", 64, "check first"),
         ("consume t -G g", 64, "--group NAME"),
         ("consume t --timeout-ms 5", 64, "--to-end"),
         ("produce t -f x", 64, "with --file"),

@@ -25,7 +25,7 @@ pub(super) fn is_node_folder(folder: &Path) -> bool {
 /// Creates the folder if necessary, and replaces these files in it. All are written before the first is
 /// renamed into place, so a node that reloads them never reads part of a file, and a full disk changes
 /// nothing.
-pub(super) fn replace(folder: &Path, entries: &[Entry]) -> Result<()> {
+pub(crate) fn replace(folder: &Path, entries: &[Entry]) -> Result<()> {
     create_directory(folder)?;
     // In a folder such as /tmp, another user could have created the old file in order to own the new one.
     let is_private = fs::metadata(folder).is_ok_and(|folder| folder.mode() & 0o002 == 0);
@@ -76,7 +76,7 @@ pub(super) fn create(folder: &Path, entry: &Entry) -> Result<()> {
     write_new(&path, entry, None).map_err(|error| failed(&path, &error))
 }
 
-pub(super) fn create_directory(folder: &Path) -> Result<()> {
+pub(crate) fn create_directory(folder: &Path) -> Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| failed(folder, &error))
 }
 
