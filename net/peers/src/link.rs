@@ -177,10 +177,11 @@ impl Link {
     }
 
     fn log_failure(&self, error: &Error, is_expected: bool) {
+        let Self { node, shard, .. } = self;
         if is_expected {
-            tracing::info!(node = %self.node, shard = %self.shard, %error, "peer connection failed; retrying");
+            tracing::info!(%node, %shard, %error, "peer connection failed; retrying");
         } else {
-            tracing::warn!(node = %self.node, shard = %self.shard, %error, "peer connection failed; retrying");
+            tracing::warn!(%node, %shard, %error, "peer connection failed; retrying");
         }
     }
 
