@@ -64,7 +64,10 @@ impl Watchdog {
             .process_group(0)
             .spawn()
             .map_err(|error| {
-                Error::new(Code::InvalidRequest, format!("failed to start sh, which supervises commands: {error}"))
+                Error::new(
+                    Code::InvalidRequest,
+                    format!("failed to start sh, which supervises commands: {error}"),
+                )
             })?;
         Ok(Watchdog(Mutex::new(State { process, commands: BTreeMap::new() })))
     }

@@ -3,7 +3,7 @@
 use super::values::KeyValue;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use flumen_model::TopicName;
+use flumen_model::node::topic::TopicName;
 use std::ffi::OsString;
 use std::num::NonZeroU32;
 use std::str::FromStr;

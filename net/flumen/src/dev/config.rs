@@ -79,7 +79,8 @@ fn overrides(args: &DevArgs, index: u16, peers: &[SocketAddr]) -> Result<Vec<Ove
     Ok(settings.into_iter().map(to_override).collect())
 }
 
-/// A usual port that is in use is an error: with another one, the user's clients would reach the wrong broker.
+/// A usual port that is in use is an error: with another one, the user's clients would reach the wrong
+/// broker.
 fn listen_address(args: &DevArgs, usual_port: u16) -> Result<String> {
     let port = if args.free_ports || !args.command.is_empty() { 0 } else { usual_port };
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
