@@ -132,8 +132,6 @@ pub struct OAuthSettings {
     pub principal_prefix: String,
     /// The claim that lists a token's groups.
     pub groups_claim: String,
-    /// The environment's proxy.
-    pub proxy: Option<ureq::Proxy>,
     /// The data directory.
     pub data: PathBuf,
 }
@@ -149,7 +147,6 @@ impl Config {
             principal_claim: self.oauth_principal_claim.clone(),
             principal_prefix: self.oauth_principal_prefix.clone(),
             groups_claim: self.oauth_groups_claim.clone(),
-            proxy: ureq::Proxy::try_from_env(),
             data: self.data.to_path_buf(),
         })
     }
