@@ -137,6 +137,8 @@ pub struct Verification {
     pub done: f64,
     /// `None` after the last step.
     pub next: Option<VerifyPosition>,
+    /// Why this step could not read a partition. It then has no results, and the client may repeat it.
+    pub failure: Option<String>,
 }
 
 /// The result of an adoption of ACLs, users and quotas.

@@ -67,9 +67,10 @@ pub(super) async fn step<B: IoBackend>(
         let offsets = if is_resumed { from.offsets } else { None };
         // A step always advances, even if it is late from its start.
         let must_stop = |offsets| context.now() >= deadline && (at > first || offsets != from.offsets);
-        let failed =
-            |error| refusal(within(format_args!("failed to compare {}/{number}", topic.name), error).message);
-        compare_partition(&pair, offsets, must_stop, &mut result).await.map_err(failed)?;
+        if let Err(error) = compare_partition(&pair, offsets, must_stop, &mut result).await {
+            let error = within(format_args!("failed to compare {}/{number}", topic.name), error);
+            return Ok(Verification { failure: Some(error.message), ..Verification::default() });
+        }
         if let Some(next) = &result.next {
             result.done = (at as f64 + fraction_done(next)) / all.len() as f64;
             break;

@@ -5,7 +5,7 @@ use crate::print::progress::{self, FRACTION_STEPS};
 use crate::print::{self, OutputFormat, units};
 use flumen_admin::mirrors;
 use flumen_admin::node_client::NodeClient;
-use flumen_mirror::api::{Operation, ROWS_MAX};
+use flumen_mirror::api::{Operation, ROWS_MAX, Verification};
 use flumen_model::{Code, Error, Result};
 use serde::Serialize;
 use std::time::{Duration, Instant};
@@ -24,10 +24,22 @@ struct Summary {
     differences: Vec<String>,
 }
 
-/// The controller gives a source's errors one code. In the first step, that is also the code of a mistake in
-/// the request.
-fn is_transient(error: &Error, has_begun: bool) -> bool {
-    error.code == Code::InvalidRequest && (has_begun || error.message.starts_with("failed to"))
+/// Requests one step, and repeats it after a failure that may be transient.
+fn run_step(client: &mut NodeClient, operation: &Operation, has_begun: bool) -> Result<Verification> {
+    let started = Instant::now();
+    loop {
+        let error = match mirrors::call(client, operation).map(|response| response.verification) {
+            Ok(Some(Verification { failure: Some(cause), .. })) => Error::new(Code::InvalidRequest, cause),
+            Ok(step) => return Ok(step.unwrap_or_default()),
+            // The first step has shown that the request is valid.
+            Err(error) if has_begun && error.code == Code::InvalidRequest => error,
+            Err(error) => return Err(error),
+        };
+        if started.elapsed() >= RETRY_TIMEOUT {
+            return Err(error);
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
 }
 
 /// Returns whether it has found a difference.
@@ -40,21 +52,13 @@ pub(super) fn run(
     let bar = progress::fraction("comparing");
     let mut summary = Summary::default();
     let mut from = None;
-    let mut advanced = Instant::now();
     let mut printed = Instant::now();
     loop {
         let operation =
             Operation::Verify { name: name.to_owned(), topics: topics.to_vec(), from: from.clone() };
-        let step = match mirrors::call(client, &operation) {
-            Err(error) if is_transient(&error, from.is_some()) && advanced.elapsed() < RETRY_TIMEOUT => {
-                std::thread::sleep(RETRY_INTERVAL);
-                continue;
-            }
-            response => response.inspect_err(|_| bar.finish_and_clear())?.verification.unwrap_or_default(),
-        };
+        let step = run_step(client, &operation, from.is_some()).inspect_err(|_| bar.finish_and_clear())?;
         summary.partitions = step.partitions;
         from = step.next;
-        advanced = Instant::now();
         summary.records += step.records;
         summary.difference_count += step.differences.len() as u64;
         summary.differences.extend(step.differences.into_iter().take(ROWS_MAX - summary.differences.len()));

@@ -41,7 +41,8 @@ impl Sites {
                 .unwrap()
                 .verification
                 .unwrap();
-            records = records + step.records;
+            assert_eq!(step.failure, None);
+            records += step.records;
             from = step.next;
             differences.extend(step.differences);
             if from.is_none() {
