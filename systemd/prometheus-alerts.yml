@@ -1,4 +1,4 @@
-# Alerting rules, for the rule_files of a Prometheus that scrapes the nodes as the job "flumen". See docs/metrics.md and docs/runbook.md.
+# Alerting rules, for the rule_files of a Prometheus that scrapes the nodes as the job "flumen". See docs/reference/metrics.md and docs/runbook.md.
 groups:
   - name: flumen
     rules:

@@ -12,7 +12,7 @@ pub(crate) fn record<B: IoBackend>(replica: &dyn RaftReplica<B>) {
         let name = replica.name();
         tracing::error!(topic = %name.topic(), partition = name.partition(),
             "this replica has committed records that its leader lacks, and stays outside the ISR; see \"An \
-             old copy of a node\" in docs/operate.md");
+             old copy of a node\" in docs/recovery.md");
     }
 }
 

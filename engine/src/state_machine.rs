@@ -301,7 +301,7 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
 fn corrupt_error<M: StateMachine>() -> Error {
     let message = format!(
         "this node's copy of the {} is corrupt; run `flumen check`, then restore the directory from a backup \
-         (docs/operate.md)",
+         (docs/recovery.md)",
         M::CONTENTS
     );
     Error::new(Code::Corrupt, message)

@@ -1,4 +1,4 @@
-"""Three nodes against the formula of docs/memory.md, with TLS, ACLs, transactions, compaction, retention, queues, share groups,
+"""Three nodes against the formula of docs/reference/limits.md, with TLS, ACLs, transactions, compaction, retention, queues, share groups,
 backups, reassignments, metrics and the console in use, while clients, ids, groups, users and topics come and go.
 
 Exits with 1 if a node exceeds the formula, if its resident memory does not level off, or if a workload keeps failing.

@@ -244,7 +244,7 @@ impl Superblock {
             }
             let message = format!(
                 "both copies of the superblock in {} are corrupt; restore the directory from a backup \
-                 (docs/operate.md)",
+                 (docs/recovery.md)",
                 dir.display()
             );
             return Err(Error::new(Code::Corrupt, message));

@@ -1,4 +1,4 @@
-//! Acknowledgements that do not wait for a disk. `docs/safety.md` says what they can lose.
+//! Acknowledgements that do not wait for a disk. `docs/reference/durability.md` says what they can lose.
 
 use super::Partition;
 use crate::raft_replica::is_sole_replica;

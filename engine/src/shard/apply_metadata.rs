@@ -200,7 +200,7 @@ impl<B: IoBackend> Shard<B> {
         if !is_cluster {
             let message = format!(
                 "partition {} is stored here but is missing from the node's metadata, whose newest part must \
-                 be lost; restore the directory from a backup (docs/operate.md)",
+                 be lost; restore the directory from a backup (docs/recovery.md)",
                 first.name()
             );
             return Err(Error::new(Code::Corrupt, message));

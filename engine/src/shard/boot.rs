@@ -261,7 +261,7 @@ impl<B: IoBackend> Shard<B> {
             return Err(Error::new(
                 Code::Corrupt,
                 "the node's metadata is lost, and nothing else lists its topics; restore the \
-                 directory from a backup (docs/operate.md)",
+                 directory from a backup (docs/recovery.md)",
             ));
         }
         Ok(Rc::new_cyclic(|weak| {

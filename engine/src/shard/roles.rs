@@ -105,7 +105,7 @@ impl<B: IoBackend> Shard<B> {
         }
         if controller.metadata.is_corrupt() {
             let message = "the node's metadata is corrupt; run `flumen check`, then restore the directory \
-                from a backup (docs/operate.md)";
+                from a backup (docs/recovery.md)";
             return Err(Error::new(Code::Corrupt, message));
         }
         let is_ready = || {

@@ -94,7 +94,8 @@ pub(super) async fn sweep<B: IoBackend>(
             partition.name(),
             objects = stranded,
             folder = keys.data,
-            "objects from before a data loss have returned too late, and are not served; see docs/tiering.md"
+            "objects from before a data loss have returned too late, and are not served; see \
+             docs/reference/tiering.md"
         );
     }
     debug_assert!(

@@ -239,7 +239,7 @@ impl Node {
         let problems = [
             (total(&self.shards, "/cluster/diverged") > 0).then(|| {
                 "may have the only copy of acknowledged records, which their leaders lack: keep its \
-                 directory, and see \"An old copy of a node\" in docs/operate.md"
+                 directory, and see \"An old copy of a node\" in docs/recovery.md"
                     .to_owned()
             }),
             (self.shards[0]["refuses_all_addresses"] == true).then(|| {

@@ -1,7 +1,7 @@
 //! What the subcommands and the web console share: the admin client, and the health checks and summaries that
 //! it reads from a cluster.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "most public fields are JSON keys, which docs/json.md describes")]
+#![allow(missing_docs, reason = "most public fields are JSON keys, which docs/reference/json.md describes")]
 
 pub mod credentials;
 pub mod escape;

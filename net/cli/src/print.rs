@@ -1,5 +1,5 @@
-//! Terminal output. Results go to standard output, as either text or JSON (`docs/json.md`). Progress, notes
-//! and errors go to standard error.
+//! Terminal output. Results go to standard output, as either text or JSON (`docs/reference/json.md`).
+//! Progress, notes and errors go to standard error.
 
 pub mod progress;
 pub mod table;
@@ -21,7 +21,7 @@ static OUTPUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 pub enum OutputFormat {
     /// Human-readable text.
     Text,
-    /// One JSON object, as described in `docs/json.md`.
+    /// One JSON object, as described in `docs/reference/json.md`.
     Json,
 }
 

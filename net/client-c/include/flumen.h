@@ -1,4 +1,4 @@
-// The C client of Flumen. The manual is docs/c-client.md. License: Apache-2.0.
+// The C client of Flumen. The manual is docs/reference/c-client.md. License: Apache-2.0.
 //
 // - A function that returns int returns FLUMEN_OK, FLUMEN_AGAIN or an error code. flumen_last_error() has the message.
 // - The library has no thread and no callbacks. A handle works only during its calls, on one thread at a time.

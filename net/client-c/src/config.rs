@@ -190,7 +190,7 @@ fn unknown(key: &str) -> Error {
         "retries" | "message.send.max.retries" => "delivery.timeout.ms limits the retries",
         "session.timeout.ms" | "max.poll.interval.ms" => "a member must poll or call keep_alive within 45 s",
         "group.instance.id" => "static membership needs a Kafka client",
-        _ => "docs/c-client.md lists them",
+        _ => "docs/reference/c-client.md lists them",
     };
     wrong(format!("there is no such setting; {remedy}"))
 }

@@ -99,7 +99,7 @@ def test_the_libraries_export_only_the_header(usr):
 
 
 def test_the_manual_has_every_setting_and_its_program_runs(usr, node):
-    manual = (Path(__file__).parent / "../../../docs/c-client.md").read_text()
+    manual = (Path(__file__).parent / "../../../docs/reference/c-client.md").read_text()
     keys = re.findall(r'^ {12}"([a-z.]+)" =>', (Path(__file__).parent / "../src/config.rs").read_text(), re.MULTILINE)
     assert keys and [key for key in keys if f"`{key}`" not in manual] == []
     node.run("topic create ticks --partitions 1")

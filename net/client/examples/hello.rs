@@ -1,4 +1,4 @@
-//! The program of the README.
+//! The example program of `docs/reference/clients.md`.
 #![allow(clippy::print_stdout)]
 
 use flumen_client::{GroupSettings, ProducerSettings, Settings, blocking::Client};

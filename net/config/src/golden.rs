@@ -1,4 +1,4 @@
-//! Golden files: checked-in text that is generated from the code, such as `docs/settings.md` and
+//! Golden files: checked-in text that is generated from the code, such as `docs/reference/settings.md` and
 //! `systemd/flumen.toml`.
 //!
 //! To regenerate all of them, run `BLESS=1 cargo test -p flumen-config -p flumen-http` and review the diff.

@@ -1,5 +1,5 @@
 //! The table of Kafka's broker settings. `flumen config import`, the hints for unknown keys and
-//! `docs/kafka-settings.md` all use it.
+//! `docs/reference/kafka-settings.md` all use it.
 
 use Equivalent::{Key, Listener, Login, Missing, Only, Scaled, Step, Unnecessary};
 
@@ -109,15 +109,17 @@ const TABLE: &[(&[&str], Equivalent)] = &[
     ),
     (
         &["ssl.keystore.*", "ssl.key.password"],
-        Step("convert the keystore to PEM files in the security folder; see docs/certificates.md"),
+        Step("convert the keystore to PEM files in the security folder; see docs/reference/certificates.md"),
     ),
     (
         &["ssl.truststore.*"],
-        Step("convert the truststore to a PEM file, and set tls_client_ca; see docs/certificates.md"),
+        Step(
+            "convert the truststore to a PEM file, and set tls_client_ca; see docs/reference/certificates.md",
+        ),
     ),
     (
         &["zookeeper.connect", "controller.quorum.voters", "controller.quorum.bootstrap.servers"],
-        Step("for a cluster, set peer and initial_cluster; see docs/cluster.md"),
+        Step("for a cluster, set peer and initial_cluster; see docs/deploy.md"),
     ),
     (&["replica.selector.class"], Step("run `flumen config set follower_fetch=true`")),
     (
@@ -145,7 +147,7 @@ const TABLE: &[(&[&str], Equivalent)] = &[
     ),
     (
         &["metric.reporters", "metrics.*", "kafka.metrics.*"],
-        Missing("the setting http serves Prometheus metrics; see docs/metrics.md"),
+        Missing("the setting http serves Prometheus metrics; see docs/reference/metrics.md"),
     ),
     (
         &["max.connection.creation.rate", "client.quota.callback.class"],
@@ -235,7 +237,7 @@ mod tests {
 
     const INTRODUCTION: &str = "# Kafka's settings
 
-`flumen config import server.properties` applies this table; see [Migrating from Kafka](kafka.md#migrating-from-kafka).
+`flumen config import server.properties` applies this table; see [Migrating from Kafka](../mirroring.md#prepare).
 The first matching row applies. [Settings](settings.md) describes each key.
 
 | In `server.properties` | In Flumen |
@@ -251,6 +253,6 @@ The first matching row applies. [Settings](settings.md) describes each key.
             }
             page += &format!("| `{}` | {} |\n", names.join("`, `"), equivalent.advice());
         }
-        crate::golden::assert_current("../../docs/kafka-settings.md", &page);
+        crate::golden::assert_current("../../docs/reference/kafka-settings.md", &page);
     }
 }

@@ -1,6 +1,6 @@
 //! The HTTP server: `/metrics`, `/healthz`, `/readyz`, `/clusterz`, `/restartz` and the web console. It runs
 //! on its own thread and runtime, off the data cores. The first three paths wake no core, and only the
-//! console reads records. docs/metrics.md describes the responses.
+//! console reads records. docs/reference/metrics.md describes the responses.
 #![forbid(unsafe_code)]
 
 mod access;

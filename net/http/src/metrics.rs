@@ -1,5 +1,5 @@
 //! The Prometheus exposition of the cores' reports. Metric names, labels and units are defined here and
-//! documented in docs/metrics.md; a test compares the two. No I/O.
+//! documented in docs/reference/metrics.md; a test compares the two. No I/O.
 
 mod cluster;
 mod compaction;

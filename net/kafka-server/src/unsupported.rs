@@ -40,6 +40,6 @@ fn remedy(key: i16, version: i16) -> &'static str {
              1.0.0 or later"
         }
         Some(_) => "let the client negotiate its versions, or change its configured Kafka version",
-        None => "see \"Not supported\" in docs/kafka.md",
+        None => "see \"Not supported\" in docs/reference/kafka.md",
     }
 }

@@ -22,7 +22,8 @@ const RETIRED: [(&str, &str); 14] = [
 ];
 
 /// Files that must name retired words: this list, the style guide, and released constants.
-const EXEMPT: [&str; 3] = [file!(), "docs/CONTRIBUTING.md", "engine/model/src/limits/deprecated.rs"];
+const EXEMPT: [&str; 3] =
+    [file!(), "docs/development/CONTRIBUTING.md", "engine/model/src/limits/deprecated.rs"];
 
 /// The retired words in a line, including plurals and the parts of identifiers.
 ///

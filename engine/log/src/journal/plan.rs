@@ -95,7 +95,7 @@ fn check(header: &FileHeader, slot: usize, spec: &JournalSpec) -> Result<()> {
     let foreign = |is: String, wanted: String| {
         let message = format!(
             "journal file {} belongs to {is}, but this is {wanted}; put the right file back or restore \
-             the directory (docs/operate.md)",
+             the directory (docs/recovery.md)",
             path.display()
         );
         Err(Error::new(Code::Corrupt, message))
@@ -137,7 +137,7 @@ fn plan_live_files(
         if header.seq - seq > spec.files as u64 * 2 {
             let message = format!(
                 "journal files number {seq} to {} are missing in {}; put them back or restore the \
-                 directory (docs/operate.md)",
+                 directory (docs/recovery.md)",
                 header.seq - 1,
                 spec.dir.display()
             );

@@ -85,7 +85,7 @@ pub(crate) async fn open_files<B: IoBackend>(
     }
     if files.is_empty() {
         let message = format!(
-            "{} holds no journal files; restore it (docs/operate.md) or format it",
+            "{} holds no journal files; restore it (docs/recovery.md) or format it",
             spec.dir.display()
         );
         return Err(Error::new(Code::Corrupt, message));

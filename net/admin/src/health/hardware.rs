@@ -39,7 +39,7 @@ pub(super) fn lost_writes<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeS
         let node = &shard["node_id"];
         Some(format!(
             "{directory} on node {node} is an old copy, so its sole replicas may lack acknowledged records: \
-             see \"An old copy of a node\" in docs/operate.md"
+             see \"An old copy of a node\" in docs/recovery.md"
         ))
     };
     shards.filter(|shard| shard["cluster"]["lost_writes"] == true).filter_map(warning).collect()

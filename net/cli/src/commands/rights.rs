@@ -1,6 +1,6 @@
-//! The check of a subcommand's rights before it changes anything; docs/rights.md lists them. The node still
-//! checks every request, but its denials name no resource. A subcommand that needs one right on the cluster
-//! is not checked here, since its first request fails.
+//! The check of a subcommand's rights before it changes anything; docs/reference/rights.md lists them. The
+//! node still checks every request, but its denials name no resource. A subcommand that needs one right on
+//! the cluster is not checked here, since its first request fails.
 
 use super::credentials::{self, is_denied};
 use crate::args::Command;

@@ -50,4 +50,3 @@ pub(crate) fn run(command: &TopicCommand, servers: &Servers, output: OutputForma
         TopicCommand::Delete(args) => delete::topics(&mut node_client, args, output),
     }
 }
-

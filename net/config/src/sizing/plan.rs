@@ -85,7 +85,7 @@ fn unused_capacity(config: &Config, resources: &Resources, shards: u16) -> Optio
         _ => (cores > 2 * usize::from(shards)).then(|| {
             format!(
                 "the node has {has}, so most of its {cores} cores are unused; if it is short of CPU, stop it \
-                 and run `flumen expand --shards N` with the same configuration (docs/hardware.md)"
+                 and run `flumen expand --shards N` with the same configuration (docs/reference/hardware.md)"
             )
         }),
     }

@@ -184,7 +184,7 @@ impl CheckResult {
             false => writeln!(
                 text,
                 "\n\
-                 {}: restore from another copy (docs/operate.md); `flumen repair --help` is the last resort",
+                 {}: restore from another copy (docs/recovery.md); `flumen repair --help` is the last resort",
                 label("CORRUPT", "DAMAGED")
             ),
         };

@@ -1,5 +1,5 @@
-//! Tests that each command's `--json` output has exactly the keys in `docs/json.md`, plus their released
-//! names from `docs/changes.md`.
+//! Tests that each command's `--json` output has exactly the keys in `docs/reference/json.md`, plus their
+//! released names from `docs/reference/upgrading.md`.
 
 use crate::common::security::SecuredNode;
 use crate::common::{FLUMEN, Node, flumen, output_text};
@@ -7,8 +7,8 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-const DOCUMENT: &str = include_str!("../../../../docs/json.md");
-const CHANGES: &str = include_str!("../../../../docs/changes.md");
+const DOCUMENT: &str = include_str!("../../../../docs/reference/json.md");
+const CHANGES: &str = include_str!("../../../../docs/reference/upgrading.md");
 
 /// The commands in the first cell of each table row, with the second cell.
 fn rows(page: &str) -> impl Iterator<Item = (String, &str)> {

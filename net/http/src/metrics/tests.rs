@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const BUILD: Build = Build { version: "1.2.3", commit: "abc1234" };
-const DOCUMENT: &str = include_str!("../../../../docs/metrics.md");
+const DOCUMENT: &str = include_str!("../../../../docs/reference/metrics.md");
 const ALERTS: &str = include_str!("../../../../systemd/prometheus-alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../systemd/grafana-dashboard.json");
 

@@ -13,7 +13,7 @@ from lines import PATIENCE_SECONDS
 from node import FLUMEN, HOST, Cluster, soon
 from security.secured import Secured, SecurityFiles, run_flumen
 
-MANUAL = Path(__file__).parents[4] / "docs/certificates.md"
+MANUAL = Path(__file__).parents[4] / "docs/reference/certificates.md"
 JAVA = Path(os.environ["CLIENTS"]) / "java-4.3.1"
 
 

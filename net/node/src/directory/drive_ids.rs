@@ -50,7 +50,7 @@ pub(crate) fn old_copy_error(dir: &Path) -> Error {
     let message = format!(
         "{} is an old copy, or its drive has lost writes: another node has seen it in a later state. Start \
          the node on the current directory. If that is lost, see \"An old copy of a node\" in \
-         docs/operate.md",
+         docs/recovery.md",
         dir.display()
     );
     Error::new(Code::InvalidSetting, message)

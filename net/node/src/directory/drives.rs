@@ -179,7 +179,7 @@ pub(super) async fn check_unused<B: IoBackend>(backend: &B, paths: &[PathBuf], f
         if owner(&names).is_some() || has_superblock(&names) {
             let message = format!(
                 "{} belongs to a node that is not in {}; check the mounts, and list new directories last. If \
-                 a drive is lost, see docs/hardware.md",
+                 a drive is lost, see docs/recovery.md",
                 path.display(),
                 paths[0].display()
             );

@@ -149,7 +149,7 @@ fn check_position(data: &DataPaths, index: usize, superblock: &Superblock) -> Re
             )
         }
         _ if index == 0 => {
-            "the node cannot run without its first data directory; see docs/hardware.md".to_owned()
+            "the node cannot run without its first data directory; see docs/recovery.md".to_owned()
         }
         _ => return Ok(()),
     };

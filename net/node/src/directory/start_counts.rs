@@ -163,7 +163,7 @@ fn outdated(old: &Path, new: &Path) -> Error {
     let message = format!(
         "{} is older than {}: the node has run since that copy was made, so it may lack acknowledged \
          records; mount the current drive. If that is lost, see \"Only an outdated copy of a drive is left\" \
-         in docs/hardware.md",
+         in docs/reference/hardware.md",
         old.display(),
         new.display()
     );

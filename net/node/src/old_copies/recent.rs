@@ -62,7 +62,7 @@ impl<'a, B: IoBackend> RecentPositions<'a, B> {
             if self.warned.insert(drive, false).is_none() {
                 tracing::warn!(directory = %paths[drive].display(),
                     "this directory lacks writes that another node has seen; see \"An old copy of a node\" \
-                     in docs/operate.md");
+                     in docs/recovery.md");
             }
         }
         for (drive, has_marker) in std::mem::take(&mut self.warned) {

@@ -59,4 +59,3 @@ pub(super) fn records(node_client: &mut NodeClient, args: &TrimTopic, output: Ou
     output.print(&trimmed, |it| format!("{}/{} begins at offset {}\n", it.name, it.partition, it.log_start));
     Ok(())
 }
-

@@ -79,4 +79,3 @@ pub(super) fn run(node_client: &mut NodeClient, output: OutputFormat) -> Result<
     });
     Ok(())
 }
-
