@@ -21,7 +21,8 @@ const NOT_EXECUTABLE: u8 = 126;
 const NOT_FOUND: u8 = 127;
 const SIGNAL_BASE: u8 = 128;
 
-/// Runs the command, and returns its exit code. It is killed if `check_nodes` fails.
+/// Runs the command, and returns its exit code. It is killed if `check_nodes` fails. Processes that it leaves
+/// behind are killed too.
 pub(super) fn run(
     program: &OsStr,
     arguments: &[OsString],
@@ -42,12 +43,8 @@ pub(super) fn run(
 
     let watchdog = Watchdog::start()?;
     let started = watchdog.run(&mut command, |child| {
-        let mut running = RunningCommand { child, is_interrupted: false };
-        let result = running.wait(signals, check_nodes);
-        // A command that ends by itself may leave a daemon on purpose, as Gradle does.
-        if running.is_interrupted || result.is_err() {
-            watchdog.kill_commands();
-        }
+        let result = wait(child, signals, check_nodes);
+        watchdog.kill_commands();
         Ok(result)
     });
     started.unwrap_or_else(|error| {
@@ -56,35 +53,26 @@ pub(super) fn run(
     })
 }
 
-struct RunningCommand {
-    child: Child,
-    is_interrupted: bool,
-}
-
-impl RunningCommand {
-    fn wait(&mut self, signals: &mut Signals, check_nodes: impl Fn() -> Result<()>) -> Result<ExitCode> {
-        let mut deadline = None;
-        while deadline.is_none_or(|deadline| Instant::now() < deadline) {
-            let status = self.child.try_wait().map_err(|error| {
-                Error::new(Code::Closed, format!("failed to wait for the command: {error}"))
-            })?;
-            let interruption = signals.take();
-            self.is_interrupted |= interruption.is_some();
-            if let Some(status) = status {
-                let code = ExitCode::from(status.code().unwrap_or_default() as u8);
-                return Ok(status.signal().map_or(code, code_of_signal));
-            }
-            // The command has received Ctrl-C too, and a debugger or an interpreter continues after it.
-            if let Some(interruption) = interruption.filter(|interruption| !interruption.is_ctrl_c) {
-                // A command that this fails to reach is killed at the deadline.
-                let _ = kill_process(Pid::from_child(&self.child), interruption.signal);
-                deadline.get_or_insert(Instant::now() + GRACE_PERIOD);
-            }
-            check_nodes()?;
-            std::thread::sleep(POLL_INTERVAL);
+fn wait(mut child: Child, signals: &mut Signals, check_nodes: impl Fn() -> Result<()>) -> Result<ExitCode> {
+    let mut deadline = None;
+    while deadline.is_none_or(|deadline| Instant::now() < deadline) {
+        let status = child
+            .try_wait()
+            .map_err(|error| Error::new(Code::Closed, format!("failed to wait for the command: {error}")))?;
+        if let Some(status) = status {
+            let code = ExitCode::from(status.code().unwrap_or_default() as u8);
+            return Ok(status.signal().map_or(code, code_of_signal));
         }
-        Ok(code_of_signal(Signal::KILL.as_raw()))
+        // The command has received Ctrl-C too, and a debugger or an interpreter continues after it.
+        if let Some(interruption) = signals.take().filter(|interruption| !interruption.is_ctrl_c) {
+            // A command that this fails to reach is killed at the deadline.
+            let _ = kill_process(Pid::from_child(&child), interruption.signal);
+            deadline.get_or_insert(Instant::now() + GRACE_PERIOD);
+        }
+        check_nodes()?;
+        std::thread::sleep(POLL_INTERVAL);
     }
+    Ok(code_of_signal(Signal::KILL.as_raw()))
 }
 
 fn code_of_signal(signal: i32) -> ExitCode {

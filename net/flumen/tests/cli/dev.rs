@@ -39,6 +39,7 @@ fn a_command_gets_a_small_node_and_decides_the_output_and_the_exit_code() {
     let script = r#"echo hello | "$FLUMEN" produce orders --partition 2 >&2
         "$FLUMEN" consume orders --from start --to-end
         [ "$(du -sm "$TMPDIR" | cut -f1)" -lt 95 ]
+        sleep 60 && echo left behind &
         exit 42"#;
     let output = run(&["--topic", "orders:3", "--", "sh", "-ec", script]);
     assert_output(&output, 42, "ready native=127.0.0.1:");
