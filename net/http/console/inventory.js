@@ -60,6 +60,6 @@ export function access(view, { users, acls }) {
       text("Password", (row) => row.logins.join(", ") || "–"),
       text("Role", (row) => row.is_super, (isSuper) => isSuper && badge("warn", "super user")),
     ], users, "There are no users.")),
-    commands({ "Add a user": "flumen user add NAME --produce TOPIC", "Allow a read": "flumen acl add --user NAME --consume TOPIC --group GROUP" }),
+    commands({ "Add a user": "flumen user add NAME --produce TOPIC", "Allow a read": "flumen acl add --user NAME --read TOPIC --group GROUP" }),
   ];
 }

@@ -138,7 +138,7 @@ fn client_text(client: &ClientReport) -> String {
     format!(
         "wrote {}: client settings and a certificate for {}, valid until {}\n\n\
          Grant it rights, and then connect with --credentials {}:\n  flumen acl add --user CN={} --produce \
-         TOPIC --consume TOPIC\n",
+         TOPIC --read TOPIC --group GROUP\n",
         client.directory,
         client.principal,
         flumen_tls::format_time(UnixMillis(client.expires_ms)),

@@ -150,5 +150,5 @@ fn text(report: &InitReport) -> String {
     }
     let _ = writeln!(text, "\nThen log in as {ADMIN}, and add a user:");
     let _ = writeln!(text, "  export FLUMEN_CREDENTIALS={}", word(&report.admin));
-    text + "  flumen user add app --produce orders --consume billing\n"
+    text + "  flumen user add app --produce orders --read billing --group app\n"
 }
