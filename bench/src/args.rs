@@ -37,7 +37,13 @@ pub struct Common {
     #[arg(long, global = true)]
     pub json_only: bool,
     /// Number of interleaved rounds. A target counts as met or missed only with 9 or more.
-    #[arg(long, value_name = "N", default_value_t = 9, value_parser = clap::value_parser!(u16).range(1..), global = true)]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 9,
+        value_parser = clap::value_parser!(u16).range(1..),
+        global = true
+    )]
     pub rounds: u16,
     /// Measurement time of each part in each round, in seconds.
     #[arg(long, value_name = "S", default_value = "2", value_parser = seconds, global = true)]
@@ -110,7 +116,12 @@ Examples:
   flumen bench growth --rounds 1 --only stored --gigabytes 20")]
     Growth {
         /// The largest amount of stored data, in GB.
-        #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+        #[arg(
+            long,
+            value_name = "N",
+            default_value_t = 100,
+            value_parser = clap::value_parser!(u32).range(1..)
+        )]
         gigabytes: u32,
     },
     /// Apply a constant request rate for minutes, and report tail latency and the longest stalls with their
@@ -120,7 +131,12 @@ Examples:
         #[arg(value_name = "MINUTES", value_parser = minutes)]
         minutes: u32,
         /// Requests per second, each with one 256-byte record.
-        #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+        #[arg(
+            long,
+            value_name = "N",
+            default_value_t = 10_000,
+            value_parser = clap::value_parser!(u32).range(1..)
+        )]
         rate: u32,
     },
     /// Measure produce latency on three nodes against a minimal replicated baseline: when healthy, with a

@@ -155,7 +155,12 @@ pub struct ProbeArgs {
     #[arg(long, value_name = "MS", default_value_t = 400, value_parser = case_ms)]
     pub case_ms: u64,
     /// The number of rounds; results are medians over them.
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=100))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 3,
+        value_parser = clap::value_parser!(u64).range(1..=100)
+    )]
     pub rounds: u64,
     /// The size of the test file, in MiB.
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = file_mib)]

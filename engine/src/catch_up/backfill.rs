@@ -173,8 +173,8 @@ impl<B: IoBackend> CatchUp<B> {
                     return Err(error);
                 }
                 Err(_) => {
-                    failures = failures + 1;
-                    turn = turn + 1;
+                    failures += 1;
+                    turn += 1;
                     self.shard.backend.sleep(RETRY_INTERVAL).await;
                 }
             }

@@ -81,7 +81,7 @@ impl<B: IoBackend> Scrubber<B> {
                     let piece: u64 = read.runs.iter().map(|run| run.len() as u64).sum();
                     next = read.end;
                     tries = 0;
-                    bytes = bytes + piece;
+                    bytes += piece;
                     Duration::from_micros(piece * 1_000_000 / SCRUB_BYTES_PER_SECOND)
                 }
                 Err(_) => {

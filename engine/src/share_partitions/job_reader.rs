@@ -51,7 +51,7 @@ impl<'a, I: Iterator<Item = BatchView<'a>>> JobReader<'a, I> {
                     inspect(&record);
                     jobs.push(job_of(&record, self.order));
                     self.end = record.offset.plus(1);
-                    spent = spent + record.nanos();
+                    spent += record.nanos();
                 }
                 Some(Ok(Step::Progress { nanos })) => spent += nanos,
                 Some(Ok(Step::End)) => self.end = self.batch_end,

@@ -114,7 +114,8 @@ impl NodeSecurity {
     ) {
         let Some(suppressed) = self.audit.http_denials.admit(DENIALS_PER_WINDOW, now) else { return };
         tracing::info!(
-            principal, %operation, resource_type = %resource.resource_type(), resource = resource.short_name(), %peer,
+            principal, %operation, resource_type = %resource.resource_type(),
+            resource = resource.short_name(), %peer,
             reason, suppressed = (suppressed > 0).then_some(suppressed),
             "{} an HTTP request", if is_enforced { "denied" } else { "enforce would deny" }
         );
@@ -170,7 +171,8 @@ impl Session {
         let Some(suppressed) = self.node.audit.changes.admit(ACTIONS_PER_WINDOW, now) else { return };
         tracing::info!(
             principal = self.principal(), action, object = &object[..object.floor_char_boundary(4096)],
-            client_id = self.client_id, peer = %self.peer, suppressed = (suppressed > 0).then_some(suppressed),
+            client_id = self.client_id, peer = %self.peer,
+            suppressed = (suppressed > 0).then_some(suppressed),
             "administrative change"
         );
     }

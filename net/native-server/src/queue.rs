@@ -181,8 +181,8 @@ pub(crate) async fn count_jobs<B: IoBackend>(
         let statuses = if counts_held {
             let counted = context.router.call_node(node, shard, CountJobs(raft_groups.clone())).await;
             for (_, held) in counted.iter().flatten().flatten() {
-                blocked = blocked + held.blocked;
-                scheduled = scheduled + held.scheduled;
+                blocked += held.blocked;
+                scheduled += held.scheduled;
             }
             counted.map(|all| all.into_iter().map(|one| one.map(|(status, _)| status)).collect())
         } else {

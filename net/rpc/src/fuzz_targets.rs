@@ -22,10 +22,12 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         };
     }
     let mut samples = pairs! {
-        Append Fetch CompleteFetch OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers TransferLeadership DescribePartitions
+        Append Fetch CompleteFetch OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers
+        TransferLeadership DescribePartitions
         FetchSnapshot MissingRecords Acquire Acknowledge LeaveQueue CountQueues
         CreateTopic GrowTopic AlterTopic DeleteTopic NewProducer ChangeMetadata MetadataVersion Groups
-        AcquireShared AcknowledgeShared CountShared ResetShared ReplicaReport ElectPreferred ForceReconfigure PollLeaderships EpochsAt ExchangeDefaults AdminOperation Reassign ReaderHeartbeat
+        AcquireShared AcknowledgeShared CountShared ResetShared ReplicaReport ElectPreferred
+        ForceReconfigure PollLeaderships EpochsAt ExchangeDefaults AdminOperation Reassign ReaderHeartbeat
         OutOfSync ChangeSecurity
     };
     // Drawn separately, so that the samples of the other kinds stay as they are in the fuzz corpus.
@@ -35,8 +37,10 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         AnyResponse::Groups(AnyGroupResponse::AuthenticatedHeartbeat(response)),
     ));
     samples.extend(pairs! {
-        CompactedRecords Compact DescribeCompaction JoinTransaction WriteMarkers OpenTransactions InitTransactions
-        AddToTransaction StageOffsets EndTransaction AbortTransaction FindOrphans ListTransactions DescribeTransaction
+        CompactedRecords Compact DescribeCompaction JoinTransaction WriteMarkers OpenTransactions
+        InitTransactions
+        AddToTransaction StageOffsets EndTransaction AbortTransaction FindOrphans ListTransactions
+        DescribeTransaction
         FetchStableOffsets HoldMarkers ReleaseMarkers CommittedEnds DescribeDrive DescribeHealth HoldRecords
         DescribeCopies CheckSource MirrorAdmin CheckStore DescribeTiers CountJobs RunTierTask DescribeGaps
         ScanJobs ReadFinishedJobs StoreFinishedJobs

@@ -248,7 +248,7 @@ impl<B: IoBackend> Round<'_, B> {
             && is_joinable(&next)
             && limits.joins(&first, bytes, &next)
         {
-            bytes = bytes + next.bytes;
+            bytes += next.bytes;
             end = next.end_offset;
             segments.push(next);
         }

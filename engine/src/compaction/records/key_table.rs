@@ -153,8 +153,8 @@ impl KeyTable {
             return Insertion::Refused;
         }
         part.slots[index] = Slot { hash, offset };
-        part.keys = part.keys + 1;
-        self.keys = self.keys + 1;
+        part.keys += 1;
+        self.keys += 1;
         Insertion::New { nanos: part.grow_if_crowded() * REHASH_NANOS }
     }
 

@@ -252,7 +252,7 @@ impl Acknowledger {
                 && (next.raft_group, next.offset) == (run.raft_group, run.end)
             {
                 run.end = next.end;
-                index = index + 1;
+                index += 1;
             }
             // Renewals must not pile up while a leader is unreachable.
             let covers = |(retried, _): &(Lock, Verdict)| {

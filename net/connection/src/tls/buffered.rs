@@ -49,8 +49,8 @@ impl TlsEngine for Connection {
         for slice in slices.iter().take(ENCRYPT_SLICES_MAX) {
             let part = &slice[..slice.len().min(ENCRYPT_BYTES_MAX - bytes)];
             gathered[count] = IoSlice::new(part);
-            count = count + 1;
-            bytes = bytes + part.len();
+            count += 1;
+            bytes += part.len();
             if bytes == ENCRYPT_BYTES_MAX {
                 break;
             }

@@ -41,8 +41,8 @@ impl<'a> Budget<'a> {
         let each = bytes_each(from, to, bytes);
         for node in receivers(from, to) {
             let (reassignments, reserved) = self.reserved.entry((node, is_repair)).or_default();
-            *reassignments = *reassignments + 1;
-            *reserved = *reserved + each;
+            *reassignments += 1;
+            *reserved += each;
         }
     }
 }

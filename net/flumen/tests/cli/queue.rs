@@ -105,7 +105,7 @@ fn ten_times_the_disk_goes_through_a_queue_whose_workers_keep_up() {
                         assert!(error.code == Code::DiskFull && refusals < 1_000, "after {acked}: {error}");
                         tokio::time::sleep(Duration::from_millis(50)).await;
                     } else {
-                        acked = acked + 1;
+                        acked += 1;
                         refusals = 0;
                     }
                 }

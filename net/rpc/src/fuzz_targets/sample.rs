@@ -129,15 +129,20 @@ macro_rules! one_of {
 numbers! { u8 u16 u32 u64 i16 i32 i64 }
 tuples! { (A B) (A B C) }
 wrappers! {
-    RaftGroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis CompleteFetch EpochEnds DeleteRecords
-    LeaderEpochs DiskBytes Producers DescribeHealth DescribePartitions DeleteTopic ChangeMetadata FetchSnapshot Member CountQueues
-    EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity Compact DescribeCompaction
-    TransactionNumber JoinTransaction FindOrphans ListTransactions DescribeTransaction FetchStableOffsets HoldMarkers
+    RaftGroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis CompleteFetch EpochEnds
+    DeleteRecords
+    LeaderEpochs DiskBytes Producers DescribeHealth DescribePartitions DeleteTopic ChangeMetadata
+    FetchSnapshot Member CountQueues
+    EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity
+    Compact DescribeCompaction
+    TransactionNumber JoinTransaction FindOrphans ListTransactions DescribeTransaction FetchStableOffsets
+    HoldMarkers
     ReleaseMarkers OpenTransactions CommittedEnds MirrorAdmin CheckSource DescribeTiers CountJobs DescribeGaps
 }
 structs! {
     CompactionReport {
-        ordered_up_to ordered_horizon passed cleaned horizon bytes dirty_bytes is_pending pass_bytes_done pass_bytes_total last_pass
+        ordered_up_to ordered_horizon passed cleaned horizon bytes dirty_bytes is_pending pass_bytes_done
+        pass_bytes_total last_pass
         last_pass_bytes_freed hold hold_detail
     }
     MirrorSource { servers credentials topics groups }
@@ -146,8 +151,10 @@ structs! {
     RunTierTask { number task raft_groups }
     TaskResult { intact bad lost problem }
     TierReport { local_start remote_end totals problem }
-    TierTotals { local_bytes remote_bytes upload_lag_bytes upload_lag_ms partitions_failing_uploads partitions_failing_reads }
-    CopyReport { log_start end source_end source_epoch age_ms quiet_ms lag_ms has_open_transaction problem is_stopped promoted }
+    TierTotals { local_bytes remote_bytes upload_lag_bytes upload_lag_ms partitions_failing_uploads
+        partitions_failing_reads }
+    CopyReport { log_start end source_end source_epoch age_ms quiet_ms lag_ms has_open_transaction problem
+        is_stopped promoted }
     DriveReport { directory free_bytes low_bytes full_bytes }
     DefaultsRequest { announcement digest }
     DefaultsResponse { time announcements holds }
@@ -163,7 +170,8 @@ structs! {
     OutOfSyncReport { version replicas }
     HealthReport { status isr }
     ReassignmentProgress { moving waiting bytes_left leaders_astray is_balancing leaving obstacles }
-    ReplicaReport { group replica bytes bytes_per_second serves is_whole is_damaged applied last end missing is_full fence voters }
+    ReplicaReport { group replica bytes bytes_per_second serves is_whole is_damaged applied last end
+        missing is_full fence voters }
     Acquire { fetch_id raft_groups holder records_max bytes_max wait }
     AcquiredRecords { raft_group acquired records }
     Acknowledge { raft_group member acknowledgements }
@@ -199,7 +207,8 @@ structs! {
     AlterTopic { name changes replace validate_only }
     Protocol { name metadata }
     JoinGroup {
-        group member instance client_id client_host session_timeout_ms rebalance_timeout_ms protocol_type protocols
+        group member instance client_id client_host session_timeout_ms rebalance_timeout_ms protocol_type
+        protocols
         requires_member_id may_skip_assignment
     }
     Joined { generation protocol_type protocol leader member skip_assignment members }
@@ -227,7 +236,8 @@ structs! {
     HeartbeatResponse { member epoch heartbeat_interval_ms assigned }
     DescribeConsumerGroups { groups }
     ConsumerGroupDescription { status epoch assignment_epoch assignor members }
-    ConsumerDescription { member instance epoch client_id client_host topics pattern assigned target is_classic }
+    ConsumerDescription { member instance epoch client_id client_host topics pattern assigned target
+        is_classic }
     Share { name terms }
     TransactionSummary { id status producer timeout_ms started age_ms }
     TransactionReport { summary partitions groups unmarked }
@@ -253,35 +263,43 @@ one_of! {
     Task: rng => Task::Flush, Task::Verify(Sample::draw(rng)), Task::Compare(Sample::draw(rng)),;
     bool: rng => false, true,;
     Decision: rng => Decision::Abort, Decision::Commit,;
-    TransactionStatus: rng => TransactionStatus::Empty, TransactionStatus::Ongoing, TransactionStatus::CompleteAbort,;
-    AbortTransaction: rng => AbortTransaction::Id(Sample::draw(rng)), AbortTransaction::Number(Sample::draw(rng)),;
+    TransactionStatus: rng => TransactionStatus::Empty, TransactionStatus::Ongoing,
+        TransactionStatus::CompleteAbort,;
+    AbortTransaction: rng => AbortTransaction::Id(Sample::draw(rng)),
+        AbortTransaction::Number(Sample::draw(rng)),;
     ReplicaReportScope: rng => ReplicaReportScope::Moving, ReplicaReportScope::Led, ReplicaReportScope::All,;
     OutOfSync: rng => OutOfSync::Shard, OutOfSync::Node(Sample::draw(rng)),;
     AdminOperation: rng =>
-        AdminOperation::Look, AdminOperation::Remove(Sample::draw(rng), true), AdminOperation::Move(Sample::draw(rng), Sample::draw(rng)),
+        AdminOperation::Look, AdminOperation::Remove(Sample::draw(rng), true),
+        AdminOperation::Move(Sample::draw(rng), Sample::draw(rng)),
         AdminOperation::Replicate(Sample::draw(rng), 3),;
     Acks: rng => Acks::None, Acks::Leader, Acks::Quorum,;
     Change: rng =>
         Change::Set(Sample::draw(rng)), Change::Unset, Change::Append(Sample::draw(rng)),
         Change::Subtract(Sample::draw(rng)),;
     AcknowledgeType: rng =>
-        AcknowledgeType::Accept, AcknowledgeType::Release(Sample::draw(rng)), AcknowledgeType::Reject, AcknowledgeType::Renew, AcknowledgeType::Return,;
+        AcknowledgeType::Accept, AcknowledgeType::Release(Sample::draw(rng)), AcknowledgeType::Reject,
+        AcknowledgeType::Renew, AcknowledgeType::Return,;
     Start: rng => Start::Latest, Start::Earliest, Start::Ago(Sample::draw(rng)),;
     ShareChange: rng =>
         ShareChange::AddTopics(Sample::draw(rng)), ShareChange::RemoveTopics(Sample::draw(rng)),
         ShareChange::Settings(Sample::draw(rng)),;
-    JoinResponse: rng => JoinResponse::Joined(Sample::draw(rng)), JoinResponse::MemberIdRequired(Sample::draw(rng)),;
+    JoinResponse: rng => JoinResponse::Joined(Sample::draw(rng)),
+        JoinResponse::MemberIdRequired(Sample::draw(rng)),;
     GroupStatus: rng =>
-        GroupStatus::Empty, GroupStatus::PreparingRebalance, GroupStatus::CompletingRebalance, GroupStatus::Stable,
+        GroupStatus::Empty, GroupStatus::PreparingRebalance, GroupStatus::CompletingRebalance,
+        GroupStatus::Stable,
         GroupStatus::Dead,;
     ConsumerStatus: rng =>
-        ConsumerStatus::Empty, ConsumerStatus::Assigning, ConsumerStatus::Reconciling, ConsumerStatus::Stable,;
+        ConsumerStatus::Empty, ConsumerStatus::Assigning, ConsumerStatus::Reconciling,
+        ConsumerStatus::Stable,;
     Command: rng =>
         Command::DeleteTopic { topic: Sample::draw(rng) },
         Command::AllocateProducers { count: Sample::draw(rng) },
         Command::FinalizeFeatures { features: Sample::draw(rng) },;
     SecurityChange: rng =>
-        SecurityChange::CreateAcls(Sample::draw(rng)), SecurityChange::DeleteUser { name: Sample::draw(rng) },;
+        SecurityChange::CreateAcls(Sample::draw(rng)),
+        SecurityChange::DeleteUser { name: Sample::draw(rng) },;
     Acl: rng => Acl::allow(&String::draw(rng), Operation::Read, ResourceType::Topic, &String::draw(rng)),;
     IpAddr: rng => u32::draw(rng).to_le_bytes().into(), [u16::draw(rng); 8].into(),;
     AnyGroupRequest: rng =>
@@ -290,19 +308,27 @@ one_of! {
         AnyGroupRequest::CommitOffsets(Sample::draw(rng)), AnyGroupRequest::FetchOffsets(Sample::draw(rng)),
         AnyGroupRequest::ListGroups(ListGroups), AnyGroupRequest::DescribeGroups(Sample::draw(rng)),
         AnyGroupRequest::DeleteGroups(Sample::draw(rng)), AnyGroupRequest::DeleteOffsets(Sample::draw(rng)),
-        AnyGroupRequest::ConsumerHeartbeat(Sample::draw(rng)), AnyGroupRequest::ListConsumerGroups(ListConsumerGroups),
+        AnyGroupRequest::ConsumerHeartbeat(Sample::draw(rng)),
+        AnyGroupRequest::ListConsumerGroups(ListConsumerGroups),
         AnyGroupRequest::DescribeConsumerGroups(Sample::draw(rng)),
-        AnyGroupRequest::ShareHeartbeat(Sample::draw(rng)), AnyGroupRequest::DescribeShareGroups(Sample::draw(rng)),
+        AnyGroupRequest::ShareHeartbeat(Sample::draw(rng)),
+        AnyGroupRequest::DescribeShareGroups(Sample::draw(rng)),
         AnyGroupRequest::AlterShareGroup(Sample::draw(rng)), AnyGroupRequest::ClearOffsets(Sample::draw(rng)),
-        AnyGroupRequest::AlterGroupSettings(Sample::draw(rng)), AnyGroupRequest::ListGroupSettings(Sample::draw(rng)),;
+        AnyGroupRequest::AlterGroupSettings(Sample::draw(rng)),
+        AnyGroupRequest::ListGroupSettings(Sample::draw(rng)),;
     AnyGroupResponse: rng =>
-        AnyGroupResponse::JoinGroup(Sample::draw(rng)), AnyGroupResponse::SyncGroup(Sample::draw(rng)), AnyGroupResponse::Heartbeat(()),
+        AnyGroupResponse::JoinGroup(Sample::draw(rng)), AnyGroupResponse::SyncGroup(Sample::draw(rng)),
+        AnyGroupResponse::Heartbeat(()),
         AnyGroupResponse::LeaveGroup(Sample::draw(rng)), AnyGroupResponse::CommitOffsets(()),
         AnyGroupResponse::FetchOffsets(Sample::draw(rng)), AnyGroupResponse::ListGroups(Sample::draw(rng)),
-        AnyGroupResponse::DescribeGroups(Sample::draw(rng)), AnyGroupResponse::DeleteGroups(Sample::draw(rng)),
-        AnyGroupResponse::DeleteOffsets(Sample::draw(rng)), AnyGroupResponse::ConsumerHeartbeat(Sample::draw(rng)),
-        AnyGroupResponse::ListConsumerGroups(Sample::draw(rng)), AnyGroupResponse::DescribeConsumerGroups(Sample::draw(rng)),
-        AnyGroupResponse::ShareHeartbeat(Sample::draw(rng)), AnyGroupResponse::DescribeShareGroups(Sample::draw(rng)),
+        AnyGroupResponse::DescribeGroups(Sample::draw(rng)),
+        AnyGroupResponse::DeleteGroups(Sample::draw(rng)),
+        AnyGroupResponse::DeleteOffsets(Sample::draw(rng)),
+        AnyGroupResponse::ConsumerHeartbeat(Sample::draw(rng)),
+        AnyGroupResponse::ListConsumerGroups(Sample::draw(rng)),
+        AnyGroupResponse::DescribeConsumerGroups(Sample::draw(rng)),
+        AnyGroupResponse::ShareHeartbeat(Sample::draw(rng)),
+        AnyGroupResponse::DescribeShareGroups(Sample::draw(rng)),
         AnyGroupResponse::AlterShareGroup(Sample::draw(rng)), AnyGroupResponse::ClearOffsets(()),
         AnyGroupResponse::AlterGroupSettings(()), AnyGroupResponse::ListGroupSettings(Sample::draw(rng)),;
 }

@@ -132,8 +132,8 @@ fn joining_is_atomic_and_can_be_repeated_after_a_crash() {
             None => assert!(!finished && block.features == 0 && block.cluster_id.is_nil(), "seed {seed}"),
             Some(found) => assert_eq!((found, block.cluster_id), (member(), CLUSTER), "seed {seed}"),
         }
-        out = out + usize::from(block.features == 0);
-        within = within + usize::from(!finished && block.features != 0);
+        out += usize::from(block.features == 0);
+        within += usize::from(!finished && block.features != 0);
         joined(&world, CLUSTER, member()).expect("again");
         assert_eq!(features(&world), [Feature::Cluster.bit(); 2], "seed {seed}");
     }

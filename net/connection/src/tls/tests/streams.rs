@@ -20,7 +20,8 @@ fn slices_of_any_size_arrive_in_order_through_buffers_of_any_size() {
             let mut slices = vec![Bytes::new(); 70];
             let mut rest = sent.clone();
             while !rest.is_empty() {
-                let bytes = backend.entropy() as usize % if slices.len() % 100 == 0 { 150_000 } else { 300 };
+                let bytes =
+                    backend.entropy() as usize % if slices.len().is_multiple_of(100) { 150_000 } else { 300 };
                 slices.push(rest.split_to(bytes.min(rest.len())));
             }
             let ((written, _), (received, _)) =

@@ -29,7 +29,7 @@ pub(super) fn start_of_last(
                 return Ok(count_records(node_client, partition, start..end, found - missing)?.1);
             }
             end = start;
-            missing = missing - found;
+            missing -= found;
             length = length.saturating_mul(2);
         }
         Ok(end)
@@ -65,7 +65,7 @@ fn count_records(
                 let (start, end) = (records.start.max(from), records.end.min(range.end));
                 let counted = end.0.saturating_sub(start.0).min(count_max - count);
                 if counted > 0 {
-                    count = count + counted;
+                    count += counted;
                     counted_to = start.plus(counted);
                 }
             })?;

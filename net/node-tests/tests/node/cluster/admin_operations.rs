@@ -138,7 +138,7 @@ impl Nodes {
                 self.call((Api::Fetch, 11), &fetch(topic, 0, next), part).await.records.unwrap_or_default();
             let Some(last) = Batches::new(&records).last() else { return count };
             next = last.next_offset().0 as i64;
-            count = count + Batches::new(&records).count();
+            count += Batches::new(&records).count();
         }
     }
 }

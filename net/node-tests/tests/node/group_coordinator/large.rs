@@ -101,7 +101,7 @@ fn a_large_checkpoint_does_not_block_commits_and_keeps_concurrent_ones() {
             let mut small = everywhere(offset % GROUPS, offset);
             small.offsets.truncate(1);
             coordinator(&first).request(small).await.unwrap();
-            offset = offset + 1;
+            offset += 1;
             longest = longest.max(took(asked));
         }
         assert!(offset > 20, "the checkpoint must yield to commits: {offset}");

@@ -362,7 +362,7 @@ fn reminders_do_not_fill_a_bounded_queue_and_outlast_the_finished_jobs_around_th
                 let batches = jobs.worker.connection.call(&fetch).await.unwrap().batches;
                 let Some(last) = Batches::new(&batches).last() else { break };
                 offset = last.next_offset();
-                stored = stored + batches.len();
+                stored += batches.len();
             }
             assert!((1..BOUND).contains(&stored), "{stored}");
         });

@@ -138,8 +138,8 @@ impl Progress {
                     State::Done => 1.0,
                     _ => (report.pass_bytes_done as f64 / report.pass_bytes_total.max(1) as f64).min(1.0),
                 };
-                done = done + share * weight;
-                total = total + weight;
+                done += share * weight;
+                total += weight;
             }
         }
         done / f64::max(total, 1.0)

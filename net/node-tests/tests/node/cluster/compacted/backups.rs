@@ -168,7 +168,7 @@ fn an_interrupted_backup_has_the_keys_of_the_previous_run_or_of_the_new_one() {
         let (mut changes, mut interruptions) = (0, 0);
         while table.assert_consistent(SPARE).await.end == previous {
             changes = changes + 1 + nodes.backend.entropy() % 16;
-            interruptions = interruptions + 1;
+            interruptions += 1;
             table.back_up_until(changes, UNDISTURBED).await;
         }
         assert!(interruptions > 1 && table.stored(SPARE).await.end == table.end());
