@@ -35,6 +35,9 @@ fn serve(args: &DevArgs, output: OutputFormat) -> Result<ExitCode> {
     let mut cluster = Cluster::launch(&configs)?;
     let endpoints = cluster.await_ready(directory.path())?;
     cluster.create_topics(&args.topics)?;
+    for problem in cluster.await_health()? {
+        print::note(&format!("warning: {problem}"));
+    }
 
     if let Some((program, arguments)) = args.command.split_first() {
         // Standard output belongs to the command.

@@ -3,7 +3,8 @@
 use super::POLL_INTERVAL;
 use crate::logging;
 use crate::start::{RunningNode, launch};
-use flumen_admin::node_client::NodeClient;
+use flumen_admin::health::{self, Check};
+use flumen_admin::node_client::{NodeClient, connect};
 use flumen_cli::args::dev::InitialTopic;
 use flumen_config::Config;
 use flumen_http::HttpServer;
@@ -16,6 +17,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(20);
 /// A node that has failed, or is still starting, may never stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -97,6 +99,20 @@ impl Cluster {
             wait_until(|| Ok(client.topics()?.len() >= topics.len()))?;
         }
         Ok(())
+    }
+
+    /// Waits for the followers of new partitions to join the ISR. Returns the problems that waiting does not
+    /// solve, such as a full disk.
+    pub(super) fn await_health(&self) -> Result<Vec<String>> {
+        let address = self.listening[0].native.to_string();
+        let deadline = Instant::now() + HEALTH_TIMEOUT;
+        loop {
+            let verdict = health::check(&address, Check::Healthy, &connect, false)?;
+            if verdict.healthy || self.nodes.len() == 1 || Instant::now() >= deadline {
+                return Ok(verdict.problems);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 
     /// Fails if a node has failed.
