@@ -133,6 +133,7 @@ impl Connection {
                 | node::FEATURE_RIGHTS
                 | node::FEATURE_GAPS
                 | node::FEATURE_JOB_SCANS
+                | node::FEATURE_MEMBERS
                 | node::FEATURE_MIRRORS
                 | node::FEATURE_TIERING,
             ..hello.clone()
