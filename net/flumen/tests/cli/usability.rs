@@ -196,7 +196,7 @@ fn each_subcommand_has_a_man_page() {
     let directory = tempfile::tempdir().unwrap();
     assert_output(&flumen(&["man", directory.path().to_str().unwrap()]), 0, "");
     for (page, text) in
-        [("flumen", "partitioned log"), ("flumen-consume", "group"), ("flumen-topic-create", "partitions")]
+        [("flumen", "compatible broker"), ("flumen-consume", "group"), ("flumen-topic-create", "partitions")]
     {
         assert!(
             std::fs::read_to_string(directory.path().join(format!("{page}.1"))).unwrap().contains(text),

@@ -26,8 +26,12 @@ fn blocks(page: &str, language: &str) -> Vec<String> {
 fn run_with_node(script: &str) -> Output {
     let directory = tempfile::tempdir().unwrap();
     let binaries = Path::new(FLUMEN).parent().unwrap();
+    // The guide unsets FLUMEN_SERVER. Its next commands must not reach a developer's node on the default
+    // port.
+    let script =
+        format!("flumen context add test --server $FLUMEN_SERVER\nflumen context use test\n{script}");
     Command::new(FLUMEN)
-        .args(["dev", "--", "timeout", "300", "bash", "-exo", "pipefail", "-c", script])
+        .args(["dev", "--", "timeout", "300", "bash", "-exo", "pipefail", "-c", &script])
         .current_dir(directory.path())
         .env("PATH", format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap()))
         .env("XDG_CONFIG_HOME", directory.path())
