@@ -41,8 +41,10 @@ fn an_empty_value_that_would_delete_records_changes_nothing() {
         ("min.compaction.lag.ms", "--compact --set min.compaction.lag.ms=1d"),
         ("delete.retention.ms", "--compact --set delete.retention.ms=30d"),
         ("queue", "--queue --set retention.bytes=1GB"),
+        ("queue.order", "--queue -c queue.order=key -c queue.schedule.enable=true -c retention.ms=1h"),
     ] {
-        create_with_records(&node, key, options, &[0]);
+        // The topic is still empty, as in a provisioning script.
+        create_with_records(&node, key, options, &[]);
         let before = settings(&node, key);
         let refused = topic(&node, &format!("alter {key} --set segment.ms=1h --set {key}="));
         assert_output(&refused, USAGE, &format!("--unset {key}"));
@@ -62,7 +64,7 @@ fn a_harmless_empty_value_resets_and_both_values_go_to_standard_error() {
         ("short", "--set retention.bytes= --set retention.ms=1d", "-> -1 (unlimited)"),
         ("short", "--partitions 2", "partitions: 1 -> 2"),
         ("jobs", "--set retention.ms=", "-> -1 (forever)"),
-        ("unused", "--set retention.ms=", "retention.ms: -1 (forever) -> 604800000"),
+        ("unused", "--unset retention.ms", "retention.ms: -1 (forever) -> 604800000"),
     ] {
         let output = topic(&node, &format!("alter {name} {options}"));
         assert_output(&output, 0, expected);

@@ -91,7 +91,7 @@ fn of_keys(
     Ok(warnings(&args.name, policy(topic), new_policy, adds_partitions))
 }
 
-pub(super) fn may_have_records(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<bool> {
+fn may_have_records(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<bool> {
     let states = node_client.describe(&topic.partitions)?;
     Ok(states.values().any(|state| state.error.is_some() || state.log_start != state.high_watermark))
 }

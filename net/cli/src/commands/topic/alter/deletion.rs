@@ -14,6 +14,8 @@ pub(super) enum Deletion {
     Compaction,
     /// The topic becomes a queue.
     Queue,
+    /// The time to live starts for the jobs that wait behind a scheduled one.
+    BlockedJobs,
     /// Tiering ends.
     Remote,
 }
@@ -29,6 +31,9 @@ impl Deletion {
         if new.is_queue() && !old.is_queue() {
             deletions.push(Deletion::Queue);
         }
+        if old.orders_by_key() && old.schedules_jobs() && !new.orders_by_key() && age_limit(new).is_some() {
+            deletions.push(Deletion::BlockedJobs);
+        }
         if old.is_tiered() && new.deletes_remote_records() {
             deletions.push(Deletion::Remote);
         }
@@ -42,6 +47,9 @@ impl Deletion {
             Deletion::Size(bytes) => format!("a partition's oldest records beyond {}", units::bytes(bytes)),
             Deletion::Compaction => "replaced values, tombstones and records without a key".to_owned(),
             Deletion::Queue => "records that the group with the topic's name has consumed".to_owned(),
+            Deletion::BlockedJobs => {
+                "jobs behind a scheduled one, unless they run within retention.ms".to_owned()
+            }
             Deletion::Remote => "records that are only in the object store".to_owned(),
         }
     }

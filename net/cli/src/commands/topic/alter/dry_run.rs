@@ -138,7 +138,7 @@ fn count_partition(
                 (u128::from(view.records) * excess).div_ceil(bytes.into()) as u64
             }
             Deletion::Remote => tier.map_or(view.records, |tier| below(tier.local_start)),
-            Deletion::Compaction | Deletion::Queue => view.records,
+            Deletion::Compaction | Deletion::Queue | Deletion::BlockedJobs => view.records,
         };
         largest = largest.max(records);
     }

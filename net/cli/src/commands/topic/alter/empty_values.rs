@@ -1,22 +1,23 @@
 //! The guard against `--set KEY=$UNSET`. The protocol takes an empty value for a reset, and scripts may rely
-//! on that, so it is refused only where it endangers stored records.
+//! on that, so it is refused only where it endangers records. That includes an empty topic, because
+//! provisioning scripts run before the first record arrives.
 
 use super::deletion::Deletion;
 use super::snapshot::{Snapshot, node_defaults, predict};
 use crate::args::topic::AlterTopic;
-use crate::commands::topic::warnings::may_have_records;
 use flumen_admin::node_client::NodeClient;
 use flumen_model::node::topic::{CLEANUP_POLICY, REMOTE_STORAGE_ENABLE};
 use flumen_model::{Code, Error, Result};
 
 /// The settings whose reset can cause a [`Deletion`].
-const GUARDED_KEYS: [&str; 7] = [
+const GUARDED_KEYS: [&str; 8] = [
     "retention.ms",
     "retention.bytes",
     CLEANUP_POLICY,
     "min.compaction.lag.ms",
     "delete.retention.ms",
     "queue",
+    "queue.order",
     REMOTE_STORAGE_ENABLE,
 ];
 
@@ -39,7 +40,7 @@ pub(super) fn check(node_client: &mut NodeClient, args: &AlterTopic, before: &Sn
     Err(Error::new(Code::InvalidSetting, message))
 }
 
-/// Whether the reset of `keys` shortens the life of stored records, or the user sees too little to rule that
+/// Whether the reset of `keys` shortens the life of records, or the user sees too little to rule that
 /// out.
 fn may_delete(
     node_client: &mut NodeClient,
@@ -48,12 +49,12 @@ fn may_delete(
     keys: &[&str],
 ) -> Result<bool> {
     before.check_exists(node_client, &args.name)?;
-    let Snapshot { topic: Some(topic), settings: Some(old) } = before else { return Ok(true) };
+    let Some(old) = &before.settings else { return Ok(true) };
     let defaults = node_defaults(node_client);
     let mut changes = args.changes();
     let with_resets = predict(old, &changes, defaults.as_ref());
     // The rest of the command may delete records on purpose.
     changes.retain(|(key, _)| !keys.contains(&key.as_str()));
     let without_resets = predict(old, &changes, defaults.as_ref());
-    Ok(!Deletion::between(&without_resets, &with_resets).is_empty() && may_have_records(node_client, topic)?)
+    Ok(!Deletion::between(&without_resets, &with_resets).is_empty())
 }
