@@ -10,6 +10,7 @@ use crate::logging;
 use cluster::Cluster;
 use directory::TemporaryDirectory;
 use flumen_cli::args::dev::DevArgs;
+use flumen_cli::commands::credentials;
 use flumen_cli::exit::Exit;
 use flumen_cli::print::{self, OutputFormat};
 use flumen_model::Result;
@@ -44,7 +45,18 @@ fn serve(args: &DevArgs, output: OutputFormat) -> Result<ExitCode> {
         print::note(&endpoints.ready_line());
         return command::run(program, arguments, &endpoints, &mut signals, || cluster.check());
     }
-    output.print(&endpoints, |endpoints| endpoints.ready_line() + "\n");
+    // A fixture reads one line, because the output stays open.
+    let line = match output {
+        OutputFormat::Json => serde_json::json!(endpoints).to_string(),
+        _ => endpoints.ready_line(),
+    };
+    print::out(&(line + "\n"));
+    if let Some(source) = credentials::redirection() {
+        print::note(&format!(
+            "warning: other subcommands follow {source}; give them --server {} to reach this node",
+            endpoints.native
+        ));
+    }
     print::note(&format!(
         "The console is at http://{}. Ctrl-C stops Flumen and deletes its data.",
         endpoints.http

@@ -12,7 +12,7 @@ use flumen_client::Security;
 use flumen_model::{Code, Error, Result};
 use serde::Serialize;
 
-const VARIABLE: &str = "FLUMEN_CONTEXT";
+pub(super) const VARIABLE: &str = "FLUMEN_CONTEXT";
 
 /// The JSON result of every subcommand.
 #[derive(Serialize)]
@@ -36,6 +36,11 @@ pub(super) fn selected(cli: &Cli) -> Result<Option<Context>> {
         Err(_) if name.is_none() => Ok(None),
         file => file?.context(name.as_deref()),
     }
+}
+
+/// `None` also if the file is unreadable.
+pub(super) fn default_name() -> Option<String> {
+    ContextsFile::locate().ok()?.read().ok()?.current
 }
 
 pub(super) fn run(command: &ContextCommand, cli: &Cli, output: OutputFormat) -> Result<()> {

@@ -6,7 +6,7 @@ use super::context;
 use crate::args::{Cli, SERVER_VARIABLE, variable};
 use crate::print;
 use flumen_client::{Security, Servers};
-use flumen_model::{Error, Result};
+use flumen_model::{Code, Error, Result};
 use std::path::PathBuf;
 
 pub(super) const VARIABLE: &str = "FLUMEN_CREDENTIALS";
@@ -26,6 +26,14 @@ pub(super) fn load(cli: &Cli) -> Result<Target> {
     if let Some(source) = server_override(cli, &security) {
         if let Some(name) = &cli.context {
             let servers = &target.servers;
+            // The user may have forgotten the variable, and a warning would come too late for a deletion.
+            if [SERVER_VARIABLE, VARIABLE].contains(&source) {
+                let message = format!(
+                    "--context {name} conflicts with {source}, which names {servers}; unset the variable, or \
+                     omit the flag"
+                );
+                return Err(Error::new(Code::InvalidRequest, message));
+            }
             print::note(&format!("warning: --context {name} is not used, because {source} names {servers}"));
         }
     } else if let Some(context) = context::selected(cli)? {
@@ -38,6 +46,13 @@ pub(super) fn load(cli: &Cli) -> Result<Target> {
     }
     set(security);
     Ok(target)
+}
+
+/// The variable or the default context that sends subcommands to another node than the local one.
+pub fn redirection() -> Option<String> {
+    let mut variables = [SERVER_VARIABLE, VARIABLE, context::VARIABLE].into_iter();
+    let set = variables.find(|name| variable(name).is_some()).map(str::to_owned);
+    set.or_else(|| Some(format!("the default context {}", context::default_name()?)))
 }
 
 /// The flag or variable that names the servers, if any does.

@@ -99,7 +99,9 @@ fn flags_and_variables_override_a_context_and_never_get_its_credentials() {
     assert_output(&home.run("user add app"), 0, "");
     assert!(secured.files.client("app").exists(), "the folder is beside the context's credentials");
 
-    let overridden = home.run_with("FLUMEN_SERVER", plain.addr, "topic list --context prod");
+    assert_output(&home.run_with("FLUMEN_SERVER", plain.addr, "topic list"), 0, "on-test");
+    assert_output(&home.run_with("FLUMEN_SERVER", plain.addr, "topic list --context prod"), 64, "unset");
+    let overridden = home.run(&format!("topic list --context prod -b {}", plain.addr));
     assert_output(&overridden, 0, "on-test");
     assert_output(&overridden, 0, "--context prod is not used");
     // This node would accept the context's login.

@@ -61,8 +61,9 @@ fn a_new_cluster_is_healthy_at_once_and_logs_no_warning_of_its_own() {
 #[test]
 fn one_node_accepts_a_replication_factor_of_three() {
     let directory = tempfile::tempdir().unwrap();
-    let (mut process, ready) = start(directory.path(), &["--free-ports"]);
-    let kafka = ready.split(' ').find_map(|field| field.strip_prefix("kafka=")).unwrap();
+    let (mut process, ready) = start(directory.path(), &["--free-ports", "--json"]);
+    let ready: serde_json::Value = serde_json::from_str(&ready).unwrap();
+    let kafka = ready["kafka"].as_str().unwrap();
     let admin: AdminClient<_> = ClientConfig::new().set("bootstrap.servers", kafka).create().unwrap();
     let topic = NewTopic::new("orders", 2, TopicReplication::Fixed(3)).set("min.insync.replicas", "2");
     let created = futures_lite::future::block_on(admin.create_topics([&topic], &AdminOptions::new()));
