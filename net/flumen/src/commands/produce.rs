@@ -2,6 +2,7 @@
 //! written.
 
 mod json;
+mod json_warnings;
 
 use super::lines::{Lines, as_text, has_bare_carriage_return, split};
 use crate::logging::StallNotes;
@@ -21,6 +22,7 @@ use flumen_model::node::topic::QUEUE_SCHEDULE_ENABLE;
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, ShardId};
 use flumen_wire::TopicMetadata;
 use indicatif::ProgressBar;
+use json_warnings::JsonWarnings;
 use serde::Serialize;
 use std::fs::File;
 use std::io::{BufReader, Read};
@@ -138,6 +140,7 @@ struct LineProducer {
     separator: Option<String>,
     is_compacted: bool,
     partitions: usize,
+    json_warnings: JsonWarnings,
     /// A larger record may be rejected, so it is sent synchronously. That way its line number is known, and
     /// no later line is written.
     safe_record_bytes: usize,
@@ -184,6 +187,7 @@ impl LineProducer {
             separator,
             is_compacted: is_compacted(&topic),
             partitions: topic.partitions.len(),
+            json_warnings: JsonWarnings::of(&topic),
             safe_record_bytes,
             sent: 0,
             sent_bytes: 0,
@@ -214,6 +218,7 @@ impl LineProducer {
             );
             return Err(Error::new(Code::InvalidRequest, message));
         }
+        self.json_warnings.check(&record);
         // The flags replace the due time of a saved job.
         if args.delay.is_some() || args.at.is_some() {
             record.headers.retain(|header| header.key != DUE_HEADER);
@@ -267,6 +272,11 @@ impl LineProducer {
         if matches!(args.format, Some(InputFormat::Json)) {
             self.send_json(line, args).map_err(|error| input.locate(&error))?;
             return Ok(true);
+        }
+        if is_first && json::is_saved_record(line) {
+            print::note(
+                "note: each line is produced as a value; to read back `consume --json`, use --format json",
+            );
         }
         let has_carriage_return =
             !args.raw && !input.warned.carriage_return && has_bare_carriage_return(line);

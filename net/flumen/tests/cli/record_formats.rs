@@ -130,3 +130,18 @@ fn json_that_is_not_a_record_is_refused_with_its_line() {
     assert_output(&produce_json(&node, "t -K :", ""), 64, "cannot be used with");
     assert!(records(&node, "t").is_empty());
 }
+
+#[test]
+fn saved_records_that_do_not_suit_the_topic_are_written_with_a_warning() {
+    let (_directory, node) = node();
+    node.ok(&words("topic create t --partitions 2"));
+    node.ok(&words("topic create kept --partitions 2 --set retention.ms=-1"));
+    let line =
+        |partition| json!({"partition": partition, "timestamp": 1, "key": "k", "value": "v"}).to_string();
+    let saved = [0, 1].map(line).join("\n");
+    let output = produce_json(&node, "t", &saved);
+    assert_output(&output, 0, "raise retention.ms");
+    assert_output(&output, 0, "--repartition");
+    assert!(produce_json(&node, "kept --repartition", &saved).stderr.starts_with(b"2 records written"));
+    assert_output(&node.feed(&words("produce t --json"), saved.as_bytes()), 0, "use --format json");
+}

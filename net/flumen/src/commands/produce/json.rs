@@ -93,10 +93,16 @@ pub(super) fn record(line: &[u8], flags: &NewRecord, keeps_partition: bool) -> R
     })
 }
 
+/// Whether a line looks like the output of `flumen consume --json`.
+pub(super) fn is_saved_record(line: &[u8]) -> bool {
+    serde_json::from_slice::<Line>(line)
+        .is_ok_and(|line| line.partition.is_some() && line.timestamp.is_some())
+}
+
 fn invalid(cause: &str) -> Error {
     let message = format!(
-        "{cause:.CAUSE_CHARS_MAX$}; give one object per line as `flumen consume --json` prints it, or omit \
-         --format to produce each line as a value"
+        "{cause:.CAUSE_CHARS_MAX$}; give one object per line as `flumen consume --json` prints it; \
+         `jq -c .` joins indented objects, and `jq -c '.[]'` splits an array"
     );
     Error::new(Code::InvalidRequest, message)
 }
