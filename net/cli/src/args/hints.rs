@@ -35,6 +35,7 @@ const HINTS: &[(&[&str], &str)] = &[
     ),
     (&["--all-topics"], "without --topic, a reset applies to all topics that the group has consumed"),
     (&["--password"], "other users can read a process's arguments; use --password-file or --credentials"),
+    (&["serve", "server"], "use `flumen start`, or `flumen dev` for a throwaway node"),
     (&["version"], "use `flumen --version`"),
     (&["profile", "--profile"], "clusters are saved with `flumen context add`, and chosen with --context"),
     (&["--zookeeper", "-X"], "use --server to name a node"),
@@ -51,6 +52,8 @@ const SCOPED_HINTS: &[(&[&str], &[&str], &str)] = &[
         &["--follow"],
         "--last stops at the end; to print recent records and then follow, use --from @-5m instead",
     ),
+    (&["context"], &["current", "show"], "`flumen context list` marks the default"),
+    (&["alter"], &["--config"], "use --set KEY=VALUE"),
     (&["consume"], &["--follow"], "consume follows the topic by default"),
 ];
 
