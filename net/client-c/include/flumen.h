@@ -84,10 +84,12 @@
 // The subscriber reads the partition from now on.
 #define FLUMEN_EVENT_ASSIGNED 1
 
-// The consumer group takes the partition back. No more records follow, and a commit is possible for ten seconds.
+// The consumer group takes the partition back. No more records follow, and a commit is possible for ten
+// seconds.
 #define FLUMEN_EVENT_REVOKED 2
 
-// The partition is gone without that commit, or without a revocation. Its uncommitted records are read again.
+// The partition is gone without that commit, or without a revocation. Its uncommitted records are read
+// again.
 #define FLUMEN_EVENT_LOST 3
 
 // Records were deleted before they were read. Compaction does not count.
@@ -105,7 +107,8 @@
 // Not yet: there is no result, or a producer's buffer is full. Poll, and call again.
 #define FLUMEN_AGAIN -1
 
-// An argument is null, out of range, or a handle that another thread is using or a parent process has created.
+// An argument is null, out of range, or a handle that another thread is using or a parent process has
+// created.
 #define FLUMEN_ERROR_ARGUMENT -2
 
 // A bug in the library. The handle can only be freed.
@@ -249,8 +252,8 @@ typedef struct flumen_record {
 extern "C" {
 #endif // __cplusplus
 
-// Returns FLUMEN_OK once every partition has its position, so that no later record is missed; or FLUMEN_AGAIN.
-// A member needs at least one partition. An error is one that a poll would have returned.
+// Returns FLUMEN_OK once every partition has its position, so that no later record is missed; or
+// FLUMEN_AGAIN. A member needs at least one partition. An error is one that a poll would have returned.
 int flumen_subscriber_wait_ready(struct flumen_subscriber *subscriber, int timeout_ms);
 
 // Returns the next offset to read in an assigned partition, or FLUMEN_AGAIN while that is unknown.
@@ -260,8 +263,8 @@ int flumen_subscriber_position(struct flumen_subscriber *subscriber,
                                int timeout_ms,
                                int64_t *out);
 
-// Asks the leader of any partition for its last stable offset: the position of a subscriber that has caught up.
-// After FLUMEN_AGAIN, the next call for the partition continues the same request.
+// Asks the leader of any partition for its last stable offset: the position of a subscriber that has caught
+// up. After FLUMEN_AGAIN, the next call for the partition continues the same request.
 int flumen_subscriber_end_offset(struct flumen_subscriber *subscriber,
                                  const char *topic,
                                  int32_t partition,
@@ -294,8 +297,9 @@ int flumen_producer_send(struct flumen_producer *producer,
                          const struct flumen_message *message,
                          uint64_t tag);
 
-// Like flumen_producer_send, but appends the records, all or none, only if the partition ends at expected_offset.
-// If their delivery fails, so do all later sends to the partition, until flumen_producer_resume.
+// Like flumen_producer_send, but appends the records, all or none, only if the partition ends at
+// expected_offset. If their delivery fails, so do all later sends to the partition, until
+// flumen_producer_resume.
 int flumen_producer_send_at(struct flumen_producer *producer,
                             const char *topic,
                             int32_t partition,
@@ -310,7 +314,8 @@ int flumen_producer_resume(struct flumen_producer *producer, const char *topic, 
 // Returns the next delivery, or FLUMEN_AGAIN. Check the delivery's own code.
 int flumen_producer_poll(struct flumen_producer *producer, int timeout_ms, struct flumen_delivery *out);
 
-// Sends all buffered records. FLUMEN_OK means that all deliveries are ready to be polled, not that they succeeded.
+// Sends all buffered records. FLUMEN_OK means that all deliveries are ready to be polled, not that they
+// succeeded.
 int flumen_producer_flush(struct flumen_producer *producer, int timeout_ms);
 
 // Makes the poll that waits now, or else the next that finds nothing, return FLUMEN_AGAIN.
@@ -326,7 +331,8 @@ int flumen_producer_connection_error(struct flumen_producer *producer);
 // Frees a producer. Records without a delivery may be lost, so flush first. Null is ignored.
 void flumen_producer_free(struct flumen_producer *producer);
 
-// The message of the last error code that a function returned on this thread. Valid until the next one; never null.
+// The message of the last error code that a function returned on this thread. Valid until the next one;
+// never null.
 const char *flumen_last_error(void);
 
 // The library's version, such as "0.1.1".
@@ -335,14 +341,15 @@ const char *flumen_version(void);
 // Creates a subscriber without topics. With the setting group.id, it is a member of that consumer group.
 int flumen_subscriber_new(const struct flumen_config *config, struct flumen_subscriber **out);
 
-// Subscribes to a partition, or with FLUMEN_PARTITION_ANY to the whole topic. A group member must use the latter.
+// Subscribes to a partition, or with FLUMEN_PARTITION_ANY to the whole topic. A group member must use the
+// latter.
 int flumen_subscriber_subscribe(struct flumen_subscriber *subscriber, const char *topic, int32_t partition);
 
 // Ends a subscription to a partition, or with FLUMEN_PARTITION_ANY all subscriptions to the topic.
 int flumen_subscriber_unsubscribe(struct flumen_subscriber *subscriber, const char *topic, int32_t partition);
 
-// Holds back the records of a partition until it is resumed or reassigned. FLUMEN_PARTITION_ANY pauses the topic,
-// including the partitions that are assigned later. A member must keep polling.
+// Holds back the records of a partition until it is resumed or reassigned. FLUMEN_PARTITION_ANY pauses the
+// topic, including the partitions that are assigned later. A member must keep polling.
 int flumen_subscriber_pause(struct flumen_subscriber *subscriber, const char *topic, int32_t partition);
 
 // Continues a partition, or with FLUMEN_PARTITION_ANY the topic, after the last record that was polled.
@@ -392,7 +399,8 @@ int flumen_subscriber_wait_info(struct flumen_subscriber *subscriber, struct flu
 // Returns the connection error that the subscriber is retrying, if there is one. For logs and health checks.
 int flumen_subscriber_connection_error(struct flumen_subscriber *subscriber);
 
-// Frees a subscriber. A member that was not closed tries to leave its group, without waiting. Null is ignored.
+// Frees a subscriber. A member that was not closed tries to leave its group, without waiting. Null is
+// ignored.
 void flumen_subscriber_free(struct flumen_subscriber *subscriber);
 
 // Creates a worker for a queue, which connects on its first poll.
@@ -407,7 +415,8 @@ int flumen_worker_acknowledge(struct flumen_worker *worker, int32_t partition, i
 // Like FLUMEN_RELEASE, with another delay.
 int flumen_worker_release_after(struct flumen_worker *worker, int32_t partition, int64_t offset, int delay_ms);
 
-// Renews the locks of the held records, as a poll does. During a long job, call it ten times per queue.lock.ms.
+// Renews the locks of the held records, as a poll does. During a long job, call it ten times per
+// queue.lock.ms.
 int flumen_worker_keep_alive(struct flumen_worker *worker);
 
 // Returns FLUMEN_AGAIN while acknowledgements are pending, and then the first failure since the last result.
