@@ -55,7 +55,9 @@ pub(super) async fn run(
     machines: Vec<ClusterMachine>,
     observed: Rc<Observations>,
 ) {
-    let site = Site::new(&backend, machines, 0, ALL.len());
+    let mut site = Site::new(&backend, machines, 0, ALL.len());
+    // The last fault needs its record in the journal.
+    site.journals_records = plan.seed.is_multiple_of(2);
     let rng = rng::stream(plan.seed, 0x1d1e);
     let mut script = Script { site, cluster, observed: observed.clone(), rng, end: 0, last_number: 0 };
     if let Err((invariant, what)) = script.run(plan.commands).await {

@@ -42,6 +42,8 @@ pub(crate) struct Site {
     size: usize,
     /// The drives that the operator has put on the shelf so far.
     shelved: Cell<usize>,
+    /// Whether the records are small enough to go through the journal. Otherwise most bypass it.
+    pub(crate) journals_records: bool,
 }
 
 impl Site {
@@ -51,7 +53,14 @@ impl Site {
         first: usize,
         size: usize,
     ) -> Site {
-        Site { backend: backend.clone(), machines, first, size, shelved: Cell::new(0) }
+        Site {
+            backend: backend.clone(),
+            machines,
+            first,
+            size,
+            shelved: Cell::new(0),
+            journals_records: false,
+        }
     }
 
     fn numbers(&self) -> Range<usize> {
@@ -62,6 +71,9 @@ impl Site {
         let mut config = sim_node::config(self.first + node, self.size, 2);
         config.data = sim_node::data(2);
         config.limits.catch_up_bytes_per_second = SLOW_BYTES_PER_SECOND;
+        if self.journals_records {
+            config.limits.journal_bypass_bytes_min = 2 * RECORD_BYTES;
+        }
         config.cluster.take_if(|_| self.size == 1);
         if let Some(cluster) = &mut config.cluster {
             cluster.node = Some(NodeId(node as u32 + 1));
