@@ -170,4 +170,5 @@ def test_a_long_search_shows_its_progress_and_can_be_stopped_and_continued(page,
     held[0].continue_()
     shows(page, "Press Older to continue[\\s\\S]*of at most 1 GiB")
     page.get_by_role("button", name="Older").click()
-    shows(page, "a needle")
+    # An unoptimized build searches only a few megabytes a second on a busy machine.
+    expect(page.locator("main")).to_contain_text("a needle", timeout=240_000)
