@@ -16,7 +16,8 @@ export const bytesOf = (part) =>
 export function framedJson(part) {
   try {
     const text = new TextDecoder("utf-8", { fatal: true }).decode(bytesOf(part).subarray(FRAME_BYTES), { stream: part.is_cut });
-    return /^(\{\s*["}]|\[)[^\0-\x08]*$/.test(text) ? text : null;
+    const isBinary = [...text].some((char) => char < "\t");
+    return /^(\{\s*["}]|\[)/.test(text) && !isBinary ? text : null;
   } catch {
     return null;
   }
