@@ -31,7 +31,7 @@ impl JobIndex {
             .active()
             .range(from..)
             .filter(|(_, job)| !matches!(job.phase, Phase::Scheduled | Phase::Blocked));
-        let unread = self.samples.iter().filter(|job| job.due <= self.now && !self.has_key(job.key));
+        let unread = self.samples.oldest(|job| job.due <= self.now && !self.has_key(job.key));
 
         let mut all = candidates(active.map(|(offset, job)| (*offset, job.due)));
         all.extend(self.packed.oldest_ready());

@@ -117,3 +117,56 @@ fn a_reminder_blocks_its_key_on_both_sides_of_a_large_gap() {
     index.advance(UnixMillis(0));
     check(&index, &jobs[3..], UnixMillis(0));
 }
+
+proptest! {
+    #[test]
+    fn the_backlog_beyond_the_index_is_never_younger_than_its_oldest_ready_job(
+        jobs in prop::collection::vec((0..4_u64, prop_oneof![Just(0), 1..150_i64]), 1..20),
+        cancelled in prop::collection::vec((1..20_u64, 1..3_u64), 0..6),
+        passed in 0..5_u64,
+    ) {
+        const GAP: u64 = 100;
+        let now = UnixMillis(100);
+        let mut index = JobIndex::new(BOTH);
+        index.advance(now);
+        let reminder = JobInfo { offset: Offset(0), key: NonZeroU64::new(1), due: UnixMillis(1000) };
+        index.add([(reminder, NEW)].into_iter(), Offset(1));
+        let mut model = Vec::new();
+        for (number, (key, due)) in (1..).zip(jobs) {
+            let offset = Offset(number * GAP);
+            model.push(JobInfo { offset, key: NonZeroU64::new(key), due: UnixMillis(due) });
+        }
+        index.count_ahead(model.iter().copied(), Offset(30 * GAP));
+        for (first, count) in cancelled {
+            let range = Offset(first * GAP)..Offset((first + count) * GAP);
+            index.remove(&range);
+            model.retain(|job| !range.contains(&job.offset));
+        }
+        index.add(std::iter::empty(), Offset(passed * GAP + 1));
+        model.retain(|job| job.offset >= index.indexed_to && job.key != reminder.key && job.due <= now);
+
+        let candidates = index.oldest(Offset(0));
+        if let Some(job) = model.iter().min_by_key(|job| job.due) {
+            let covers = |&(offset, due): &(Offset, UnixMillis)| (due, offset) <= (job.due, job.offset);
+            assert!(candidates.iter().any(covers), "{candidates:?} hide {job:?}");
+        }
+    }
+}
+
+#[test]
+fn cancelled_blocked_and_scheduled_jobs_beyond_the_index_have_no_age() {
+    let job = |offset, key, due| JobInfo {
+        offset: Offset(offset),
+        key: NonZeroU64::new(key),
+        due: UnixMillis(due),
+    };
+    let mut index = JobIndex::new(BOTH);
+    index.advance(UnixMillis(100));
+    index.add([(job(0, 1, 500), NEW)].into_iter(), Offset(1));
+    let unread = [job(1, 2, 0), job(2, 1, 0), job(3, 1, 0), job(4, 3, 500), job(5, 4, 50)];
+    index.count_ahead(unread.into_iter(), Offset(6));
+    index.remove(&only(Offset(1)));
+    assert_eq!(index.oldest(Offset(0)), [(Offset(5), UnixMillis(50))]);
+    index.remove(&only(Offset(5)));
+    assert_eq!(index.oldest(Offset(0)), []);
+}
