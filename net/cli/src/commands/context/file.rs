@@ -119,8 +119,16 @@ impl ContextsFile {
         let text = toml::to_string(&contexts).map_err(|error| {
             Error::new(Code::InvalidRequest, format!("failed to save the context: {error}; use another path"))
         })?;
-        folder::replace(&self.directory, &[(FILE_NAME, format!("{FIRST_LINE}{text}"))])?;
+        self.write(format!("{FIRST_LINE}{text}"))?;
         Ok(contexts)
+    }
+
+    /// Follows a symbolic link, such as one into a repository of dotfiles.
+    fn write(&self, text: String) -> Result<()> {
+        let target = self.path().canonicalize().ok();
+        let existing = target.as_ref().and_then(|path| path.parent().zip(path.file_name()?.to_str()));
+        let (directory, name) = existing.unwrap_or((&self.directory, FILE_NAME));
+        folder::replace(directory, &[(name, text)])
     }
 
     fn invalid(&self, cause: impl Display) -> Error {

@@ -25,7 +25,7 @@ pub(super) fn is_node_folder(folder: &Path) -> bool {
 /// Creates the folder if necessary, and replaces these files in it. All are written before the first is
 /// renamed into place, so a node that reloads them never reads part of a file, and a full disk changes
 /// nothing.
-pub(crate) fn replace(folder: &Path, entries: &[Entry]) -> Result<()> {
+pub(crate) fn replace(folder: &Path, entries: &[(&str, String)]) -> Result<()> {
     create_directory(folder)?;
     // In a folder such as /tmp, another user could have created the old file in order to own the new one.
     let is_private = fs::metadata(folder).is_ok_and(|folder| folder.mode() & 0o002 == 0);
@@ -84,7 +84,7 @@ pub(super) fn sync_directory(folder: &Path) -> Result<()> {
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(|error| failed(folder, &error))
 }
 
-fn write_new(path: &Path, (name, text): &Entry, replaced: Option<fs::Metadata>) -> io::Result<()> {
+fn write_new(path: &Path, (name, text): &(&str, String), replaced: Option<fs::Metadata>) -> io::Result<()> {
     let mode = if [CA, CERTIFICATE].contains(name) { 0o644 } else { 0o600 };
     let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
     let mut fill = || {
