@@ -82,7 +82,13 @@ pub fn fail(error: &Error) -> Exit {
     if let Some(hint) = crate::commands::credentials::hint(error) {
         note(hint);
     }
-    Exit::of(error)
+    let exit = Exit::of(error);
+    if exit == Exit::Unavailable
+        && let Some(name) = crate::commands::credentials::context_in_use()
+    {
+        note(&format!("note: this command used the context {name}; see `flumen context list`"));
+    }
+    exit
 }
 
 /// Asks for confirmation. Returns false if standard input is not a terminal.

@@ -8,8 +8,12 @@ use crate::print;
 use flumen_client::{Security, Servers};
 use flumen_model::{Code, Error, Result};
 use std::path::PathBuf;
+use std::process::Command;
+use std::sync::OnceLock;
 
 pub(super) const VARIABLE: &str = "FLUMEN_CREDENTIALS";
+
+static CONTEXT_IN_USE: OnceLock<String> = OnceLock::new();
 
 /// The cluster that a subcommand connects to.
 pub(super) struct Target {
@@ -43,9 +47,20 @@ pub(super) fn load(cli: &Cli) -> Result<Target> {
                 .map_err(|error| Error::new(error.code, format!("context {}: {error}", context.name)))?;
             target.credentials = Some(path);
         }
+        CONTEXT_IN_USE.get_or_init(|| context.name);
     }
     set(security);
     Ok(target)
+}
+
+/// The context that this process connects to, if any.
+pub(crate) fn context_in_use() -> Option<&'static str> {
+    CONTEXT_IN_USE.get().map(String::as_str)
+}
+
+/// Gives a child process the context in use, so that the user's default cannot send it to another cluster.
+pub fn pass_context(child: &mut Command) {
+    child.envs(context_in_use().map(|name| (context::VARIABLE, name)));
 }
 
 /// The variable or the default context that sends subcommands to another node than the local one.

@@ -129,3 +129,33 @@ fn an_edited_file_works_and_a_broken_one_stops_only_commands_that_need_it() {
     assert_output(&home.run_with("FLUMEN_SERVER", node.addr, "topic list"), 0, "");
     assert_output(&home.run("completion bash"), 0, "--context");
 }
+
+#[test]
+fn a_workers_command_stays_in_its_context_and_a_failed_connection_names_the_context() {
+    let home = Home::new();
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "jobs", "--queue"]);
+    let job = home.0.path().join("job");
+    std::fs::write(&job, "job\n").unwrap();
+    node.ok(&["produce", "jobs", "--file", job.to_str().unwrap()]);
+    home.write(&format!(
+        "current = 'down'\ncontexts.down.server = '1'\ncontexts.up.server = '{}'",
+        node.addr
+    ));
+
+    let mut worker = home.command("queue consume jobs --context up --count 1 --exec");
+    worker.arg(format!("'{FLUMEN}' topic create from-job || true"));
+    assert_output(&worker.output().unwrap(), 0, "created from-job");
+    assert_output(&home.run("topic list"), 69, "used the context down");
+}
+
+#[test]
+fn a_change_reaches_the_target_of_a_linked_file() {
+    let home = Home::new();
+    let target = home.0.path().join("dotfile");
+    home.write("");
+    std::fs::rename(home.file(), &target).unwrap();
+    std::os::unix::fs::symlink(&target, home.file()).unwrap();
+    assert_output(&home.run("context add prod --server 1"), 0, "saved");
+    assert!(std::fs::read_to_string(target).unwrap().contains("prod"));
+}

@@ -5,6 +5,7 @@
 //! without running them.
 
 use crate::command_watchdog::Watchdog;
+use flumen_cli::commands::credentials;
 use flumen_model::{Code, Error, Result};
 use std::ffi::OsStr;
 use std::io::{Read, Write};
@@ -25,7 +26,10 @@ const SHEBANG_BYTES_MAX: u64 = 256;
 /// # Errors
 /// The shell did not start, or could not find or execute a program of the command.
 pub(super) fn run(command: &str, input: &[u8], watchdog: &Watchdog) -> Result<ExitStatus> {
-    let status = watchdog.run(Command::new("sh").args(["-c", command]).stdin(Stdio::piped()), |mut child| {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", command]).stdin(Stdio::piped());
+    credentials::pass_context(&mut shell);
+    let status = watchdog.run(&mut shell, |mut child| {
         if let Some(mut stdin) = child.stdin.take() {
             // The command is not required to read its input.
             let _ = stdin.write_all(input);
