@@ -64,6 +64,9 @@ fn find(typed: &str, args: &[OsString]) -> Option<&'static str> {
             return Some(hint);
         }
     }
+    if words.get(1) == Some(&"dev") && !typed.is_empty() && !typed.starts_with('-') {
+        return Some("put -- before the command: flumen dev -- pytest");
+    }
     HINTS.iter().find(|(spellings, _)| spellings.contains(&typed)).map(|(_, hint)| *hint)
 }
 

@@ -43,6 +43,7 @@ fn the_help_is_wrapped_except_for_its_examples() {
 fn hints_fit_the_command_that_was_typed() {
     for (line, right, wrong) in [
         ("version", "flumen --version", "tiering"),
+        ("dev pytest", "flumen dev -- pytest", "similar"),
         ("queue create jobs", "flumen topic create NAME --queue", "similar"),
         ("queue list", "flumen queue stats", "similar"),
         ("group create g", "unrecognized", "--queue"),
