@@ -204,7 +204,9 @@ function includes(ranges, partition) {
 /** The members to which a partition is assigned. In a share group, there can be several. */
 function owners(live, { topic, partition }) {
   const isOwner = (member) => member.assignment.some(([name, ranges]) => name === topic && includes(ranges, partition));
-  return live.members.filter(isOwner).map((member) => `${member.instance || member.client_id}@${member.address}`);
+  const label = (member) => `${member.instance || member.client_id}@${member.address}`;
+  const isAmbiguous = (member) => live.members.some((other) => other !== member && label(other) === label(member));
+  return live.members.filter(isOwner).map((member) => label(member) + (isAmbiguous(member) ? ` (…${member.id.slice(-6)})` : ""));
 }
 
 export function group(view, data) {
