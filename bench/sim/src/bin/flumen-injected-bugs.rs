@@ -117,7 +117,10 @@ fn check(args: &Args, bugs: &[InjectedBug]) -> Result<bool, String> {
     let (groups, mut wrong) = scratch.groups(bugs);
     for group in groups {
         bar.set_message(group[0].name.clone());
-        if scratch.inject(&group).and_then(|()| scratch.check()).is_err() {
+        if let Err(error) = scratch.inject(&group).and_then(|()| scratch.check()) {
+            bar.suspend(|| {
+                println!("{error}\nchecking {} patches one by one to find the cause", group.len())
+            });
             let alone = |bug: &&InjectedBug| scratch.inject(&[bug]).and_then(|()| scratch.check());
             let named = |bug: &&InjectedBug| alone(bug).err().map(|error| format!("{}: {error}", bug.name));
             wrong.extend(group.iter().filter_map(named));
