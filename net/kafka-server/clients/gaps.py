@@ -137,9 +137,12 @@ def a_group_reads_across_the_gap_of_a_failover(client: Any, node: Node | Cluster
 
     assert soon(lambda: has_received(1))
     node.flumen("produce", "failover", given="after\n")
-    assert soon(lambda: has_received(2))
+    # kafka-go returns every control record as a message, also those of Kafka's transactions.
+    markers = [(0, 10**12 - 1)] if "kafka-go" in getattr(client, "command", []) else []
+    expected = [(0, 0), *markers, (0, 10**12)]
+    assert soon(lambda: has_received(len(expected))), received
     member.leave()
-    assert received == [(0, 0), (0, 10**12)]
+    assert received == expected, received
 
 
 def scenarios_of(client: str) -> list[Callable[[Any, Node | Cluster], None]]:
