@@ -1,10 +1,13 @@
 //! Tests of full and slow disks, and of journal space that a stalled partition could pin.
 
-use crate::replicas::cluster::NODES;
+use crate::replicas::cluster::{Cluster, NODES};
 use crate::replicas::some;
+use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
-use flumen_model::Code;
+use flumen_io::local::timeout;
 use flumen_model::batch::Batches;
+use flumen_model::{Code, Offset};
+use std::sync::Arc;
 use std::time::Duration;
 
 #[test]
@@ -41,6 +44,76 @@ fn a_follower_with_a_full_disk_stops_growing_leaves_the_isr_and_catches_up_later
         let written = producers.finish().await;
         cluster.verify(&topic, &written).await;
         assert_eq!(cluster.append(&strict, leader).await, Ok(()));
+    });
+}
+
+/// A topic with one committed record and one that both full followers have refused, and its leader.
+async fn block_by_full_followers(cluster: &Cluster) -> (Arc<Topic>, usize) {
+    let topic = cluster.create_topic("orders", 1).await;
+    cluster.network.stop_dropping();
+    cluster.sleep(2000, 2001).await;
+    let leader = cluster.leader(&topic, 0).await;
+    assert_eq!(cluster.append(&topic, leader).await, Ok(()));
+    for node in (0..NODES).filter(|node| *node != leader) {
+        cluster.nodes[node].machine.world().set_free_space(Some(1 << 20));
+    }
+    cluster.sleep(2000, 2001).await;
+    assert_append_waits(cluster, &topic, leader, 97).await;
+    (topic, leader)
+}
+
+async fn assert_append_waits(cluster: &Cluster, topic: &Topic, leader: usize, producer: i64) {
+    let producer = cluster.producer(topic.partitions[0].raft_group, producer, 0);
+    let result = timeout(&cluster.rng.0, Duration::from_secs(5), producer.append(leader, 0)).await;
+    assert_eq!(result.ok(), None);
+}
+
+async fn can_trim(cluster: &Cluster, topic: &Topic) -> bool {
+    timeout(&cluster.rng.0, Duration::from_secs(20), cluster.trim(topic, Offset(1))).await.is_ok()
+}
+
+#[test]
+fn a_full_majority_accepts_the_batches_before_a_trim_and_no_later_ones() {
+    some(20, |cluster| async move {
+        let (topic, leader) = block_by_full_followers(&cluster).await;
+        assert!(can_trim(&cluster, &topic).await);
+        assert_append_waits(&cluster, &topic, leader, 98).await;
+    });
+}
+
+#[test]
+fn a_full_majority_accepts_the_batches_that_a_new_leader_has_inherited() {
+    some(20, |cluster| async move {
+        let (topic, leader) = block_by_full_followers(&cluster).await;
+        cluster.kill((leader + 1) % NODES, false);
+        cluster.kill(leader, false);
+        cluster.boot(leader);
+        cluster.wait_started(leader).await;
+        assert!(can_trim(&cluster, &topic).await);
+    });
+}
+
+#[test]
+fn a_full_majority_accepts_the_last_batches_of_a_full_leader() {
+    some(20, |cluster| async move {
+        let (topic, leader) = block_by_full_followers(&cluster).await;
+        cluster.nodes[leader].machine.world().set_free_space(Some(1 << 20));
+        cluster.sleep(10_000, 10_001).await;
+        let shard = cluster.network.shard(leader).unwrap();
+        let log = shard.log().raft_group(topic.partitions[0].raft_group).unwrap();
+        assert_eq!(log.high_watermark(), Offset(2));
+    });
+}
+
+#[test]
+fn a_full_majority_keeps_half_of_its_free_space() {
+    some(20, |cluster| async move {
+        let (topic, leader) = block_by_full_followers(&cluster).await;
+        for node in (0..NODES).filter(|node| *node != leader) {
+            cluster.nodes[node].machine.world().set_free_space(Some(1 << 18));
+        }
+        cluster.sleep(2000, 2001).await;
+        assert!(!can_trim(&cluster, &topic).await);
     });
 }
 
