@@ -249,6 +249,13 @@ tests:
     promql_expr_test:
       - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenQueueBacklog"}'}
       - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenQueueBacklog",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+  # The low age that a new leader reports at first does not clear the alert.
+  - interval: 1m
+    input_series:
+      - {series: 'flumen_queue_oldest_age_seconds', values: 1000x19 5 1000x19 5x20}
+    promql_expr_test:
+      - {eval_time: 21m, expr: 'count(ALERTS{alertname="FlumenQueueBacklog",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+      - {eval_time: 50m, expr: 'ALERTS{alertname="FlumenQueueBacklog"}'}
   - interval: 1m
     input_series:
       - {series: 'flumen_queue_dead_letter_records', values: 0x40 1x400}

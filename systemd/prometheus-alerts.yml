@@ -242,8 +242,8 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Requests for {{ $labels.topic }} keep failing: flumen client list --topic={{ $labels.topic }}"}
       - alert: FlumenQueueBacklog
-        # Raise it for a queue with queue.delay.ms.
-        expr: max by (job, queue) (flumen_queue_oldest_age_seconds) > 900
+        # Raise it for a queue with queue.delay.ms. The range covers the seconds in which a new leader reads the log.
+        expr: max by (job, queue) (max_over_time(flumen_queue_oldest_age_seconds[2m])) > 900
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The queue {{ $labels.queue }} has a record that is over 15 minutes old: flumen queue stats"}
