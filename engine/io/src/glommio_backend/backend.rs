@@ -90,10 +90,32 @@ impl GlommioBackend {
 
 /// Spawns a task without running it on the caller's stack. `spawn_local` would run it immediately, while the
 /// caller's borrows are active.
+///
+/// The result bypasses glommio's `JoinHandle`. If that handle is dropped while another thread drops the last
+/// waker of the task, both free the task. So the handle is dropped here, before any waker exists.
 fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> impl Future<Output = T> + 'static {
+    spawn_boxed(Box::pin(future))
+}
+
+fn spawn_boxed<T: 'static>(future: Pin<Box<dyn Future<Output = T>>>) -> impl Future<Output = T> + 'static {
+    let outcome = Rc::new(Outcome { value: Cell::new(None), ready: Notify::new() });
+    let shared = Rc::clone(&outcome);
+    let task = async move {
+        shared.value.set(Some(future.await));
+        shared.ready.notify_one();
+    };
     let queue = glommio::executor().current_task_queue();
-    let task = glommio::spawn_local_into(future, queue).expect("the queue of a running task exists").detach();
-    async move { task.await.expect("tasks are never cancelled") }
+    drop(glommio::spawn_local_into(task, queue).expect("the queue of a running task exists").detach());
+    async move {
+        outcome.ready.notified().await;
+        outcome.value.take().expect("a task sets its value before it notifies")
+    }
+}
+
+/// Passes the result of a task to its spawner.
+struct Outcome<T> {
+    value: Cell<Option<T>>,
+    ready: Notify,
 }
 
 /// Yields through the reactor. glommio's own yield only moves to the back of the task queue, so with

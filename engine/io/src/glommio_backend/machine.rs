@@ -8,7 +8,7 @@ use super::channel::{GlommioRxHalf, GlommioTxHalf, channel};
 use super::{preflight, probe};
 use crate::real::cores::{self, DsyncMethod, StartBarrier};
 use crate::real::retry::retry_on_enomem;
-use crate::traits::{Core, Machine};
+use crate::traits::{Core, IoBackend, Machine};
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use std::future::Future;
 use std::io;
@@ -97,7 +97,8 @@ where
     let Some(executor) = start_barrier.wait(started)? else { return Ok(()) };
     executor.run(async {
         let backend = GlommioBackend::new(core, config);
-        main(backend.clone()).await;
+        // glommio holds a `JoinHandle` of this outer task, so its waker must not reach another thread.
+        backend.spawn(main(backend.clone())).await;
         backend.drain().await;
     });
     Ok(())

@@ -3,11 +3,15 @@
 use super::{DsyncMethod, GlommioBackend, GlommioConfig, GlommioMachine, SPIN_DEDICATED, cpus_allowed};
 use crate::local::join2;
 use crate::{Access, IoBackend, Listener, Machine, Stream};
-use std::future::Future;
+use crossbeam_queue::ArrayQueue;
+use std::future::{Future, poll_fn};
+use std::hint::black_box;
 use std::io::ErrorKind;
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+use std::time::{Duration, Instant};
 
 fn config(probe_dir: &Path) -> GlommioConfig {
     let mut cpus = cpus_allowed().unwrap();
@@ -54,6 +58,36 @@ fn the_probe_file_is_gone_when_the_main_starts() {
     run(|backend, dir| async move {
         assert!(backend.list_dir(&dir).await.unwrap().is_empty());
     });
+}
+
+/// A compute thread or the object store's client can hold the last waker of a finished task.
+#[test]
+fn another_thread_may_drop_a_waker_while_the_result_of_its_task_is_taken() {
+    let wakers = Arc::new(ArrayQueue::<Waker>::new(1));
+    let received = Arc::clone(&wakers);
+    let other_thread = std::thread::spawn(move || {
+        while Arc::strong_count(&received) > 1 {
+            drop(received.pop());
+        }
+    });
+    run(|backend, _| async move {
+        let started = Instant::now();
+        for round in (0_u64..).take_while(|_| started.elapsed() < Duration::from_secs(2)) {
+            let (sender, waker) = std::sync::mpsc::channel();
+            let task = backend.spawn(poll_fn(move |cx| {
+                sender.send(cx.waker().clone()).unwrap();
+                Poll::Ready(round)
+            }));
+            backend.yield_now().await;
+            wakers.force_push(waker.try_recv().unwrap());
+            // The race lasts nanoseconds, so each round tries another distance between the threads.
+            for step in 0..round % 1000 {
+                black_box(step);
+            }
+            assert_eq!(task.await, round);
+        }
+    });
+    other_thread.join().unwrap();
 }
 
 /// The flags of every descriptor that this process has open on a path.
