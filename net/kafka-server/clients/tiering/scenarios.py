@@ -20,6 +20,8 @@ from seaweed import BUCKET, seaweed, url_at
 CLONE_NEWNS, DISK_MIB, PARTITIONS, RECORD_BYTES, TRANSACTION_MIB = 0x20000, 320, 3, 1 << 14, 4
 SETTINGS = ["shards=1", "cores=1", "segment_bytes=8MiB", "tiering.object_bytes=8MiB", "tiering.upload_ms=3s"]
 SETTINGS += ["limits.disk_refuse_bytes=32MiB", "limits.disk_warn_bytes=48MiB"]
+# A cluster deletes restored objects only after it has held its claim on the store for ten minutes.
+PURGE_SECONDS = 15 * 60
 
 
 @contextmanager
@@ -129,7 +131,7 @@ def five_times_the_disks_are_written_read_and_restored(*_):
             writer.write(12)
             assert read_with_java(cluster) == read_natively(cluster) == sorted(expected + writer.committed)
             cluster.flumen("topic", "delete", "history")
-            becomes([], lambda: [one for one in objects(store) - old if "/topics/" in one])
+            becomes([], lambda: [one for one in objects(store) - old if "/topics/" in one], PURGE_SECONDS)
         assert len(old) > 100 and old <= objects(store)
 
 
