@@ -23,7 +23,7 @@ pub enum PartitionStatus {
     QueueFull,
     /// It rejects writes that need `min.insync.replicas`.
     UnderMinIsr,
-    /// It rejects writes, because too few followers store the earlier ones.
+    /// It rejects writes, because too few followers store them.
     NotCommitting,
     /// It rejects writes, because the leader's disk is full.
     Full,

@@ -116,7 +116,8 @@ impl<B: IoBackend> MirrorWriter<B> {
             );
             return Err(Error::new(Code::DiskFull, message));
         }
-        match self.shard.admits(bytes) && !partition.stalled.get() {
+        let lacks_quorum = partition.stalled.get() || (bytes > 0 && partition.needs_full_follower());
+        match self.shard.admits(bytes) && !lacks_quorum {
             true => Ok(()),
             false => Err(Error::new(
                 Code::NotEnoughReplicas,

@@ -113,8 +113,6 @@ pub struct Partition<B: IoBackend> {
     /// Nothing was committed for a long time. Appends fail immediately, so that they do not block those of
     /// other partitions.
     pub(crate) stalled: Cell<bool>,
-    /// The last uncommitted entry that a deletion of records waits for.
-    pending_deletion: Cell<Option<Index>>,
     waiters: Waiters,
     /// The role as of the last update.
     role: Cell<Role>,
@@ -173,7 +171,6 @@ impl<B: IoBackend> Partition<B> {
             next_offset,
             in_flight_bytes: Cell::new(0),
             stalled: Cell::new(false),
-            pending_deletion: Cell::new(None),
             waiters: Waiters::default(),
             role: Cell::default(),
             producers_index: Cell::default(),
@@ -434,6 +431,9 @@ impl<B: IoBackend> Partition<B> {
         let mut driver = self.driver.borrow_mut();
         let driver =
             driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(|| self.no_leader_yet())?;
+        if driver.members().needs_full_follower() {
+            return Err(self.followers_full());
+        }
         if ack.as_ref().is_some_and(|(requirement, _)| requirement.needs_min_insync()) {
             self.check_min_insync(driver, self.min_insync())?;
         }
@@ -500,10 +500,6 @@ impl<B: IoBackend> Partition<B> {
                 "acknowledged records are corrupt, so the partition is read-only; run `flumen check`",
             )
         })?;
-        // This comes first, because uncommitted batches may leave no room for the command.
-        if driver.last_index() > driver.commit() && PartitionCommand::leads_to_deletion(&command) {
-            self.pending_deletion.set(Some(driver.last_index()));
-        }
         let index = driver.propose(EntryKind::Command, command).or_else(|why| self.proposal_error(why))?;
         Ok((index, driver.term()))
     }

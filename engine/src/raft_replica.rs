@@ -35,10 +35,6 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     fn sends_receipts(&self) -> bool {
         false
     }
-    /// Whether its leader must commit more entries before the replicas can delete records.
-    fn is_deletion_blocked(&self, _is_disk_full: bool) -> bool {
-        false
-    }
     /// Whether its leader applies committed entries before its own write is durable.
     fn applies_early(&self) -> bool;
     /// Called before these entries are written to the journal.

@@ -35,8 +35,10 @@ pub(crate) const HINT_NO_STORE: u64 = 4;
 const ON_NODE_HEARTBEATS: u64 = 8;
 /// In the last heartbeat: a member is down, and may lack entries.
 const WITHOUT_MEMBER: u64 = 16;
-/// In an append: no records can be deleted before its entries commit.
-const BLOCKS_DELETION: u64 = 32;
+/// In an append: the quorum needs a follower with a full disk.
+const FOR_QUORUM: u64 = 32;
+/// A hint: the sender's disk is too full for batches.
+pub(crate) const HINT_FULL: u64 = 64;
 
 /// One Raft message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be
 /// lost, duplicated and reordered. The caller may report a lost [snapshot](Message::is_snapshot) before the
@@ -123,16 +125,16 @@ impl Message {
         self.0.reject_hint & WITHOUT_MEMBER != 0
     }
 
-    /// Asks the receiver of an append to accept it on a full disk, because deletions wait for its entries.
-    pub fn mark_as_blocking_deletion(&mut self) {
+    /// Asks the receiver of an append to accept it on a full disk, because nothing commits otherwise.
+    pub(crate) fn mark_for_quorum(&mut self) {
         if self.kind() == MessageType::MsgAppend {
-            self.0.reject_hint |= BLOCKS_DELETION;
+            self.0.reject_hint |= FOR_QUORUM;
         }
     }
 
-    /// Whether it has the mark of [`Message::mark_as_blocking_deletion`].
-    pub fn blocks_deletion(&self) -> bool {
-        self.kind() == MessageType::MsgAppend && self.0.reject_hint & BLOCKS_DELETION != 0
+    /// Whether it is an append of a leader that cannot commit without a follower whose disk is full.
+    pub fn is_for_quorum(&self) -> bool {
+        self.kind() == MessageType::MsgAppend && self.0.reject_hint & FOR_QUORUM != 0
     }
 
     /// The receipt that precedes this message, if it is a successful append response.

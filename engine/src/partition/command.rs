@@ -36,13 +36,6 @@ impl PartitionCommand {
         PartitionCommand::decode(&entry.data).map(Some)
     }
 
-    /// Whether an encoded command is a step of retention, compaction or tiering.
-    pub(super) fn leads_to_deletion(bytes: &[u8]) -> bool {
-        bytes.starts_with(&MOVE_LOG_START)
-            || matches!(CompactionOrder::decode(bytes), Ok(Some(_)))
-            || matches!(TierCommand::decode(bytes), Ok(Some(_)))
-    }
-
     fn decode(bytes: &[u8]) -> Result<PartitionCommand> {
         if let Some(Ok(to)) = bytes.strip_prefix(&MOVE_LOG_START).map(TryInto::try_into) {
             Ok(PartitionCommand::MoveLogStart(Offset(u64::from_le_bytes(to))))

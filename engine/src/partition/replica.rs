@@ -44,6 +44,11 @@ impl<B: IoBackend> Partition<B> {
         nodes.len()
     }
 
+    /// Whether this leader cannot commit without a follower whose disk is full.
+    pub(crate) fn needs_full_follower(&self) -> bool {
+        self.driver.borrow().as_ref().is_some_and(|driver| driver.members().needs_full_follower())
+    }
+
     /// Rejects an append while fewer than `min.insync.replicas` replicas are in sync.
     pub(super) fn check_min_insync(&self, driver: &Driver, replicas_min: usize) -> Result<()> {
         // The leader itself is enough.
@@ -113,19 +118,6 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         self.settings.borrow().is_replicated_memory()
     }
 
-    fn is_deletion_blocked(&self, is_disk_full: bool) -> bool {
-        match self.role.get() {
-            Role::Follower => false,
-            // It proposes nothing before the entries of its predecessors commit.
-            Role::NewLeader(_) => true,
-            // A full leader's last batches also hold up the markers and acknowledgements that precede a
-            // deletion.
-            Role::Leader(_) => {
-                self.pending_deletion.get().is_some() || (is_disk_full && self.in_flight_bytes.get() > 0)
-            }
-        }
-    }
-
     /// Workers need the effect of their acknowledgements. Other partitions use early acks, which spare the
     /// cache a copy.
     fn applies_early(&self) -> bool {
@@ -142,7 +134,6 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
 
     fn committed(&self, entry: &Entry, command: Option<&PartitionCommand>) -> Result<()> {
         self.apply(entry, command)?;
-        self.pending_deletion.update(|pending| pending.filter(|index| *index > entry.index));
         if entry.kind == EntryKind::Batch {
             self.stalled.set(false);
             self.load.add(entry.data.len());
@@ -164,7 +155,6 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         // A proposal of an older term may be truncated, or commit without this replica learning of it.
         if before.term() != role.term() {
             self.stalled.set(false);
-            self.pending_deletion.set(None);
             self.in_flight_bytes.set(0);
             self.shares.drop_acquisitions();
             self.transactions.borrow_mut().drop_leader_state();

@@ -320,6 +320,7 @@ impl<B: IoBackend> Shard<B> {
             self.jobs.catch_up.mark_incomplete(replica.log().raft_group());
         }
         let candidacy = self.candidacy(replica, now_ticks - timer.led_at);
+        let is_full = !timer.raft_group.is_state() && self.is_full_for(timer.raft_group);
         timer.count_missed_ticks(replica, now_ticks);
         let ticks = (now_ticks - timer.ticked_at).clamp(1, BATCH_TICKS);
         timer.next_at = next_batch(now_ticks);
@@ -327,6 +328,7 @@ impl<B: IoBackend> Shard<B> {
         let mut leads = false;
         if let Some(driver) = replica.driver().borrow_mut().as_mut() {
             driver.hints_mut().set_slow(self.drive.is_slow());
+            driver.hints_mut().set_full(is_full);
             driver.set_candidacy(candidacy);
             timer.note_changes(driver, now_ticks);
             match self.quiescence(replica, now_ticks).apply(driver, timer, ticks) {

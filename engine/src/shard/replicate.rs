@@ -76,8 +76,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// Whether this replica can accept a message's batches. A message without batches, such as a log start
     /// move, is accepted even on a full disk, because it frees space. So are markers, without which consumers
-    /// could not read on. Batches that a deletion waits for may use the disk's margin: if a majority refused
-    /// them, its disks would stay full.
+    /// could not read on. If the quorum needs this replica, batches may use the disk's margin: no deletion
+    /// can commit before them, and the leader adds no more.
     fn accepts_batches(&self, raft_group: RaftGroupId, message: &Message) -> bool {
         let Some(bytes) = message.batches().map(Bytes::len).max() else { return !self.closing.get() };
         if bytes > self.batch_bytes_max {
@@ -92,7 +92,7 @@ impl<B: IoBackend> Shard<B> {
             return false;
         }
         let is_marker = |batch: &Bytes| BatchView::parse(batch).is_ok_and(|batch| batch.is_control());
-        let has_space = !self.is_full_for(raft_group) || (message.blocks_deletion() && self.log.has_margin());
+        let has_space = !self.is_full_for(raft_group) || (message.is_for_quorum() && self.log.has_margin());
         (has_space || message.batches().all(is_marker)) && !self.closing.get()
     }
 
@@ -224,12 +224,9 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    pub(super) fn send(&self, replica: &dyn RaftReplica<B>, mut messages: Vec<Message>) {
+    pub(super) fn send(&self, replica: &dyn RaftReplica<B>, messages: Vec<Message>) {
         let peers = self.peers.borrow();
         let Some(peers) = &*peers else { return };
-        if replica.is_deletion_blocked(self.log.is_full()) {
-            messages.iter_mut().for_each(Message::mark_as_blocking_deletion);
-        }
         for message in messages {
             if let Some(place) = replica.location_of(message.to()) {
                 self.heartbeats.set(self.heartbeats.get() + u64::from(message.is_heartbeat()));

@@ -1,9 +1,9 @@
-//! Hints, which a follower sends with its heartbeat responses. They affect latency, and never safety or the
-//! ISR.
+//! Hints, which a follower sends with its heartbeat responses. They affect latency and admission, and never
+//! safety or the ISR.
 
 use super::{Candidacy, Driver};
 use crate::ids::{Index, ReplicaId};
-use crate::message::{HINT_NO_STORE, HINT_READERS, HINT_SLOW, Message};
+use crate::message::{HINT_FULL, HINT_NO_STORE, HINT_READERS, HINT_SLOW, Message};
 use raft::eraftpb::{self, MessageType};
 
 /// A follower has readers until this many ticks after the last read.
@@ -14,6 +14,7 @@ const READER_TICKS: u32 = 6_000;
 pub struct Hints {
     id: ReplicaId,
     is_slow: bool,
+    is_full: bool,
     lacks_store: bool,
     reader_ticks_left: u32,
     /// The commit index that the followers with readers were last sent.
@@ -56,6 +57,21 @@ impl Hints {
         self.has_hint(id, HINT_SLOW)
     }
 
+    /// Sets whether this replica's disk is too full for batches.
+    pub fn set_full(&mut self, is_full: bool) {
+        self.is_full = is_full;
+    }
+
+    /// The followers whose last response reported a full disk.
+    #[inline]
+    pub(super) fn full_followers(&self) -> impl Iterator<Item = ReplicaId> {
+        self.received.iter().filter(|(_, hints)| hints & HINT_FULL != 0).map(|(id, _)| *id)
+    }
+
+    pub(super) fn is_full(&self, id: ReplicaId) -> bool {
+        self.has_hint(id, HINT_FULL)
+    }
+
     /// Whether this replica, or a follower by its last response, fails to reach the object store.
     pub fn lacks_store(&self, id: ReplicaId) -> bool {
         self.has_hint(id, HINT_NO_STORE)
@@ -70,6 +86,7 @@ impl Hints {
 
     pub(super) fn own(&self) -> u64 {
         (u64::from(self.is_slow) * HINT_SLOW)
+            | (u64::from(self.is_full) * HINT_FULL)
             | (u64::from(self.lacks_store) * HINT_NO_STORE)
             | (u64::from(self.has_readers()) * HINT_READERS)
     }

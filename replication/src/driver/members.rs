@@ -146,6 +146,22 @@ impl Members<'_> {
         self.0.is_leader() && !is_transferred && self.0.conf().electorates().all(has_majority)
     }
 
+    /// Whether this leader cannot commit without a follower whose disk is full. It then asks its followers to
+    /// accept the batches that it has, so the caller must propose no more.
+    #[inline]
+    pub fn needs_full_follower(self) -> bool {
+        self.0.hints.full_followers().any(|id| self.0.responses.has(id)) && self.lacks_quorum_with_space()
+    }
+
+    fn lacks_quorum_with_space(self) -> bool {
+        let has_space = |id: &&ReplicaId| {
+            **id == self.0.config.id || (self.0.responses.has(**id) && !self.0.hints.is_full(**id))
+        };
+        let has_majority =
+            |voters: &Vec<ReplicaId>| 2 * voters.iter().filter(has_space).count() > voters.len();
+        self.0.is_leader() && !self.0.conf().electorates().all(has_majority)
+    }
+
     /// The members that have responded within an election timeout, including learners and this replica,
     /// sorted. Empty unless it leads.
     pub fn responsive(self) -> impl Iterator<Item = ReplicaId> {

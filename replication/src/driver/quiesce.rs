@@ -101,13 +101,14 @@ impl Driver {
     }
 
     /// Whether a leader could quiesce. A member that declines transfers is missing something, or must keep
-    /// reporting until it is healthy again. So must a slow one, and one without its object store.
+    /// reporting until it is healthy again. So must a slow or full one, and one without its object store.
     pub fn is_quiet(&self) -> bool {
         let end = self.last_index();
         let has_all = |id| {
             id == self.config.id
                 || (self.responses.abstains(id) == Some(false)
                     && !self.hints.is_slow(id)
+                    && !self.hints.is_full(id)
                     && self.matched(id) == Some(end))
         };
         self.is_leader()

@@ -47,25 +47,30 @@ fn a_follower_with_a_full_disk_stops_growing_leaves_the_isr_and_catches_up_later
     });
 }
 
-/// A topic with one committed record and one that both full followers have refused, and its leader.
-async fn block_by_full_followers(cluster: &Cluster) -> (Arc<Topic>, usize) {
+/// A topic with one committed record, its leader and its followers.
+async fn topic_with_a_record(cluster: &Cluster) -> (Arc<Topic>, usize, [usize; 2]) {
     let topic = cluster.create_topic("orders", 1).await;
     cluster.network.stop_dropping();
     cluster.sleep(2000, 2001).await;
     let leader = cluster.leader(&topic, 0).await;
     assert_eq!(cluster.append(&topic, leader).await, Ok(()));
-    for node in (0..NODES).filter(|node| *node != leader) {
-        cluster.nodes[node].machine.world().set_free_space(Some(1 << 20));
-    }
-    cluster.sleep(2000, 2001).await;
-    assert_append_waits(cluster, &topic, leader, 97).await;
-    (topic, leader)
+    (topic, leader, [(leader + 1) % NODES, (leader + 2) % NODES])
 }
 
-async fn assert_append_waits(cluster: &Cluster, topic: &Topic, leader: usize, producer: i64) {
-    let producer = cluster.producer(topic.partitions[0].raft_group, producer, 0);
-    let result = timeout(&cluster.rng.0, Duration::from_secs(5), producer.append(leader, 0)).await;
-    assert_eq!(result.ok(), None);
+/// Sets the free space of these nodes, and waits for their next check.
+async fn set_free_space(cluster: &Cluster, nodes: &[usize], bytes: Option<u64>) {
+    for node in nodes {
+        cluster.nodes[*node].machine.world().set_free_space(bytes);
+    }
+    cluster.sleep(2000, 2001).await;
+}
+
+/// Like [`topic_with_a_record`], with a second committed record that the full first follower has refused.
+async fn topic_with_a_full_follower(cluster: &Cluster) -> (Arc<Topic>, usize, [usize; 2]) {
+    let (topic, leader, followers) = topic_with_a_record(cluster).await;
+    set_free_space(cluster, &followers[..1], Some(1 << 20)).await;
+    assert_eq!(cluster.append(&topic, leader).await, Ok(()));
+    (topic, leader, followers)
 }
 
 async fn can_trim(cluster: &Cluster, topic: &Topic) -> bool {
@@ -73,19 +78,34 @@ async fn can_trim(cluster: &Cluster, topic: &Topic) -> bool {
 }
 
 #[test]
-fn a_full_majority_accepts_the_batches_before_a_trim_and_no_later_ones() {
+fn a_full_majority_commits_the_pending_batches_and_refuses_new_ones_until_it_has_space() {
     some(20, |cluster| async move {
-        let (topic, leader) = block_by_full_followers(&cluster).await;
+        let (topic, leader, followers) = topic_with_a_record(&cluster).await;
+        let append = || timeout(&cluster.rng.0, Duration::from_secs(10), cluster.append(&topic, leader));
+        set_free_space(&cluster, &followers, Some(1 << 20)).await;
+        // An idle leader may not know of the full disks yet.
+        assert!(append().await.is_ok(), "an uncommitted batch blocks all later commands and markers");
+        assert_eq!(append().await, Ok(Err(Code::NotEnoughReplicas)));
         assert!(can_trim(&cluster, &topic).await);
-        assert_append_waits(&cluster, &topic, leader, 98).await;
+        set_free_space(&cluster, &followers[..1], None).await;
+        assert_eq!(append().await, Ok(Ok(())));
     });
 }
 
 #[test]
-fn a_full_majority_accepts_the_batches_that_a_new_leader_has_inherited() {
+fn a_full_follower_catches_up_for_a_trim_once_the_quorum_needs_it() {
     some(20, |cluster| async move {
-        let (topic, leader) = block_by_full_followers(&cluster).await;
-        cluster.kill((leader + 1) % NODES, false);
+        let (topic, _, [_, healthy]) = topic_with_a_full_follower(&cluster).await;
+        cluster.kill(healthy, false);
+        assert!(can_trim(&cluster, &topic).await);
+    });
+}
+
+#[test]
+fn a_full_follower_accepts_the_batches_that_a_new_leader_has_inherited() {
+    some(20, |cluster| async move {
+        let (topic, leader, [_, healthy]) = topic_with_a_full_follower(&cluster).await;
+        cluster.kill(healthy, false);
         cluster.kill(leader, false);
         cluster.boot(leader);
         cluster.wait_started(leader).await;
@@ -94,25 +114,11 @@ fn a_full_majority_accepts_the_batches_that_a_new_leader_has_inherited() {
 }
 
 #[test]
-fn a_full_majority_accepts_the_last_batches_of_a_full_leader() {
+fn a_full_follower_keeps_half_of_its_free_space() {
     some(20, |cluster| async move {
-        let (topic, leader) = block_by_full_followers(&cluster).await;
-        cluster.nodes[leader].machine.world().set_free_space(Some(1 << 20));
-        cluster.sleep(10_000, 10_001).await;
-        let shard = cluster.network.shard(leader).unwrap();
-        let log = shard.log().raft_group(topic.partitions[0].raft_group).unwrap();
-        assert_eq!(log.high_watermark(), Offset(2));
-    });
-}
-
-#[test]
-fn a_full_majority_keeps_half_of_its_free_space() {
-    some(20, |cluster| async move {
-        let (topic, leader) = block_by_full_followers(&cluster).await;
-        for node in (0..NODES).filter(|node| *node != leader) {
-            cluster.nodes[node].machine.world().set_free_space(Some(1 << 18));
-        }
-        cluster.sleep(2000, 2001).await;
+        let (topic, _, [full, healthy]) = topic_with_a_full_follower(&cluster).await;
+        set_free_space(&cluster, &[full], Some(1 << 18)).await;
+        cluster.kill(healthy, false);
         assert!(!can_trim(&cluster, &topic).await);
     });
 }
