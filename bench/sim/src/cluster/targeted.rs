@@ -23,7 +23,7 @@ pub(super) const fn targeted(
 }
 
 /// All targeted scenarios.
-pub(super) const TARGETED: [ClusterScenario; 22] = [
+pub(super) const TARGETED: [ClusterScenario; 23] = [
     targeted(
         "deposed",
         "A partitioned leader keeps accepting batches, which are truncated later; it may become leader \
@@ -282,6 +282,23 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
         "One disk hangs, is full or is slow; the other nodes must keep serving.",
         &[FaultKind::HangingDisk, FaultKind::FullDisk, FaultKind::SlowDisk],
         |_, plan| one_by_one(plan),
+    ),
+    targeted(
+        "full-majority",
+        "One disk is full, and meanwhile another fills up or its node stops.",
+        &[FaultKind::FullDisk, FaultKind::Kill, FaultKind::Stop],
+        |rng, plan| {
+            let full = rng.below(NODES as u64) as usize;
+            let mut second = plan.faults[0].clone();
+            second.target = Target::Node((full + 1) % NODES);
+            second.after = Duration::from_millis(rng.between(0, 2_000));
+            second.duration = Duration::from_millis(rng.between(2_000, 5_000));
+            plan.faults[0].kind = FaultKind::FullDisk;
+            plan.faults[0].target = Target::Node(full);
+            plan.faults[0].duration = Duration::from_millis(rng.between(4_000, 7_000));
+            plan.faults.truncate(1);
+            plan.faults.push(second);
+        },
     ),
     targeted(
         "one-node",

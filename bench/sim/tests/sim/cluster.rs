@@ -102,6 +102,11 @@ fn one_slow_or_full_disk_does_not_stop_the_cluster() {
 }
 
 #[test]
+fn writes_resume_in_order_after_a_majority_was_full() {
+    holds("full-majority");
+}
+
+#[test]
 fn one_lost_node_does_not_stop_the_cluster() {
     holds("one-node");
 }
