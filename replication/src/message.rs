@@ -35,7 +35,7 @@ pub(crate) const HINT_NO_STORE: u64 = 4;
 const ON_NODE_HEARTBEATS: u64 = 8;
 /// In the last heartbeat: a member is down, and may lack entries.
 const WITHOUT_MEMBER: u64 = 16;
-/// In an append: the quorum needs a follower with a full disk.
+/// In an append or a snapshot: the quorum needs a follower with a full disk.
 const FOR_QUORUM: u64 = 32;
 /// A hint: the sender's disk is too full for batches.
 pub(crate) const HINT_FULL: u64 = 64;
@@ -125,16 +125,20 @@ impl Message {
         self.0.reject_hint & WITHOUT_MEMBER != 0
     }
 
-    /// Asks the receiver of an append to accept it on a full disk, because nothing commits otherwise.
+    /// Asks the receiver of an append or a snapshot to accept it on a full disk.
     pub(crate) fn mark_for_quorum(&mut self) {
-        if self.kind() == MessageType::MsgAppend {
+        if self.extends_log() {
             self.0.reject_hint |= FOR_QUORUM;
         }
     }
 
-    /// Whether it is an append of a leader that cannot commit without a follower whose disk is full.
+    /// Whether it is from a leader that cannot commit without a follower whose disk is full.
     pub fn is_for_quorum(&self) -> bool {
-        self.kind() == MessageType::MsgAppend && self.0.reject_hint & FOR_QUORUM != 0
+        self.extends_log() && self.0.reject_hint & FOR_QUORUM != 0
+    }
+
+    fn extends_log(&self) -> bool {
+        matches!(self.kind(), MessageType::MsgAppend | MessageType::MsgSnapshot)
     }
 
     /// The receipt that precedes this message, if it is a successful append response.

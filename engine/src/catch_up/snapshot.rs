@@ -164,8 +164,10 @@ impl<B: IoBackend> CatchUp<B> {
             divergence::record(replica);
             return Ok(None);
         }
-        // On a full disk, install only a snapshot whose log start offset frees space.
-        if self.shard.log.is_full() && !log.raft_group().is_state() && state.log_start <= log.log_start() {
+        // On a full disk, install only a snapshot whose log start offset frees space, or without which the
+        // leader cannot commit a deletion.
+        let helps_to_delete = state.log_start > log.log_start() || message.is_for_quorum();
+        if self.shard.log.is_full() && !log.raft_group().is_state() && !helps_to_delete {
             return Err(Error::new(Code::DiskFull, "the disk is full; delete topics or add space"));
         }
         replica.prepare(&state.machine, &self.shard.limits)?;

@@ -213,6 +213,12 @@ impl<B: IoBackend> Shard<B> {
                 return;
             }
             for fetch in fetches {
+                if driver.members().needs_full_follower() {
+                    // It may have no space for these entries. A snapshot needs none.
+                    driver.point_at(fetch.first).into_iter().for_each(|point| driver.compact(point));
+                    driver.fetched(fetch, Vec::new());
+                    continue;
+                }
                 let entries = replica.entries((fetch.first, fetch.last), fetch.bytes_max);
                 let kept = replica.cached_after();
                 if entries.is_empty() && fetch.first <= kept {
@@ -293,6 +299,9 @@ impl<B: IoBackend> Shard<B> {
             self.log.apply(log, entry);
             let Some(command) = PartitionCommand::of(log.raft_group(), entry)? else { continue };
             if let Some(to) = command.log_start() {
+                if let Some(driver) = driver.as_mut().filter(|_| to > log.log_start()) {
+                    driver.hints_mut().note_deletion(entry.index);
+                }
                 log.move_log_start(to);
                 log_start = log_start.max(Some(to));
             }

@@ -127,6 +127,7 @@ impl Driver {
         self.responses.advance(1, self.config.election_ticks, self.commit());
         if is_first_of_batch {
             self.expire_lost_snapshots();
+            self.skip_to_deletion();
             self.trim();
         }
         self.hints.tick();
@@ -300,7 +301,11 @@ impl Driver {
         }
         let others = self.raw.raft.prs().iter().filter(|(id, _)| **id != self.config.id.0);
         let matched_min = others.map(|(_, progress)| Index(progress.matched)).min().unwrap_or(applied);
-        let kept = self.config.kept_bytes_max;
+        let kept = match self.members().needs_full_follower() {
+            // The slower of two full followers also gets the last batches. It could not backfill them.
+            true => self.config.uncommitted_bytes_max as usize,
+            false => self.config.kept_bytes_max,
+        };
         let store = self.raw.mut_store();
         store.evict(applied.min(matched_min), 0);
         store.evict(applied, kept);

@@ -119,7 +119,8 @@ impl Driver {
                 message.describe_sender(self.hints.reported);
                 self.quiescence()
                     .inspect(|basis| message.mark_quiesced(*basis, !self.members().all_have_log()));
-            } else if self.members().needs_full_follower() {
+            }
+            if self.members().needs_full_follower() {
                 message.mark_for_quorum();
             }
             parts.pop_if(|earlier| message.supersedes(earlier));

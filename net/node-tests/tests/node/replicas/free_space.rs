@@ -102,6 +102,31 @@ fn a_full_follower_catches_up_for_a_trim_once_the_quorum_needs_it() {
 }
 
 #[test]
+fn a_full_follower_applies_a_trim_that_follows_a_refused_batch() {
+    some(20, |cluster| async move {
+        let (topic, _, [full, _]) = topic_with_a_full_follower(&cluster).await;
+        assert!(can_trim(&cluster, &topic).await);
+        cluster.sleep(5000, 5001).await;
+        let shard = cluster.network.shard(full).unwrap();
+        let log = shard.log().raft_group(topic.partitions[0].raft_group).unwrap();
+        assert_eq!(log.log_start(), Offset(1));
+    });
+}
+
+#[test]
+fn a_full_follower_that_is_far_behind_joins_the_quorum_without_using_space() {
+    some(20, |cluster| async move {
+        let (topic, leader, [full, healthy]) = topic_with_a_full_follower(&cluster).await;
+        for _ in 0..50 {
+            assert_eq!(cluster.append_large(&topic, leader, 30_000).await, Ok(()));
+        }
+        set_free_space(&cluster, &[full], Some(1 << 18)).await;
+        cluster.kill(healthy, false);
+        assert!(can_trim(&cluster, &topic).await);
+    });
+}
+
+#[test]
 fn a_full_follower_accepts_the_batches_that_a_new_leader_has_inherited() {
     some(20, |cluster| async move {
         let (topic, leader, [_, healthy]) = topic_with_a_full_follower(&cluster).await;
