@@ -1,7 +1,7 @@
 //! The mirrored partitions of a shard, and the admission of their appends. The fetcher in `flumen-mirror`
 //! drives them.
 
-use crate::partition::{MirrorLog, Partition};
+use crate::partition::{MirrorLog, Partition, full_followers};
 use crate::shard::ShardHandle;
 use bytes::BytesMut;
 use flumen_io::IoBackend;
@@ -116,7 +116,7 @@ impl<B: IoBackend> MirrorWriter<B> {
             );
             return Err(Error::new(Code::DiskFull, message));
         }
-        let lacks_quorum = partition.stalled.get() || (bytes > 0 && partition.needs_full_follower());
+        let lacks_quorum = partition.stalled.get() || (bytes > 0 && full_followers::are_needed(partition));
         match self.shard.admits(bytes) && !lacks_quorum {
             true => Ok(()),
             false => Err(Error::new(

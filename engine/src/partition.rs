@@ -9,6 +9,7 @@ mod early_acks;
 mod errors;
 mod expiry;
 mod follower_reads;
+pub(crate) mod full_followers;
 mod health;
 mod index_budget;
 mod invariants;
@@ -432,7 +433,7 @@ impl<B: IoBackend> Partition<B> {
         let driver =
             driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(|| self.no_leader_yet())?;
         if driver.members().needs_full_follower() {
-            return Err(self.followers_full());
+            return Err(full_followers::error(self));
         }
         if ack.as_ref().is_some_and(|(requirement, _)| requirement.needs_min_insync()) {
             self.check_min_insync(driver, self.min_insync())?;

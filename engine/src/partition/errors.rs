@@ -62,15 +62,6 @@ impl<B: IoBackend> Partition<B> {
         self.error(Code::Busy, "too many uncommitted batches; retry after an acknowledgement")
     }
 
-    /// Clients retry this code, because retention or tiering may free the space in a moment.
-    pub(super) fn followers_full(&self) -> Error {
-        self.error(
-            Code::NotEnoughReplicas,
-            "a follower's disk is full, and the other replicas are no majority; free space on the nodes \
-             that `flumen cluster check` names, and start any that is offline",
-        )
-    }
-
     pub(crate) fn topic_deleted(&self) -> Error {
         self.error(Code::UnknownTopic, "the topic was deleted")
     }

@@ -33,7 +33,7 @@ impl<B: IoBackend> Partition<B> {
             (self.corruption().is_some(), PartitionStatus::Corrupt),
             (is_disk_full, PartitionStatus::Full),
             (self.stalled.get() && self.in_flight_bytes.get() > 0, PartitionStatus::NotCommitting),
-            (self.needs_full_follower(), PartitionStatus::NotCommitting),
+            (super::full_followers::are_needed(self), PartitionStatus::NotCommitting),
             (storing.max(1) < self.min_insync(), PartitionStatus::UnderMinIsr),
             (super::QueueSize::of(self).is_full(), PartitionStatus::QueueFull),
             (isr.max(1) < replicas, PartitionStatus::UnderReplicated),

@@ -44,11 +44,6 @@ impl<B: IoBackend> Partition<B> {
         nodes.len()
     }
 
-    /// Whether this leader cannot commit without a follower whose disk is full.
-    pub(crate) fn needs_full_follower(&self) -> bool {
-        self.driver.borrow().as_ref().is_some_and(|driver| driver.members().needs_full_follower())
-    }
-
     /// Rejects an append while fewer than `min.insync.replicas` replicas are in sync.
     pub(super) fn check_min_insync(&self, driver: &Driver, replicas_min: usize) -> Result<()> {
         // The leader itself is enough.

@@ -20,7 +20,7 @@ pub struct Hints {
     /// The commit index that the followers with readers were last sent.
     announced: Index,
     /// The last applied entry that deleted records.
-    deletion: Index,
+    pub(super) deletion: Index,
     /// Whether this replica has declined transfers in its last response, and the hints there.
     pub(super) reported: (bool, u64),
     /// The members whose last response had any.
@@ -152,18 +152,6 @@ impl Driver {
             if hints & HINT_READERS != 0 && self.raw.raft.prs().get(id.0).is_some() {
                 self.raw.raft.send_append(id.0);
             }
-        }
-    }
-
-    /// A full follower refuses the batches before a deletion, so it would stay full. This cuts them off the
-    /// log, which makes Raft send it a snapshot instead.
-    pub(super) fn skip_to_deletion(&mut self) {
-        let deletion = self.hints.deletion;
-        let lacks_it = |id| self.matched(id).is_some_and(|matched| matched < deletion);
-        if self.hints.full_followers().any(lacks_it)
-            && let Some(point) = self.point_at(deletion)
-        {
-            self.compact(point);
         }
     }
 

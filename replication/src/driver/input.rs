@@ -127,7 +127,11 @@ impl Driver {
         self.responses.advance(1, self.config.election_ticks, self.commit());
         if is_first_of_batch {
             self.expire_lost_snapshots();
-            self.skip_to_deletion();
+            // A full follower refuses the batches before a deletion, so it would stay full. Without them in
+            // the log, Raft sends it a snapshot.
+            if let Some(point) = self.members().missed_deletion().and_then(|index| self.point_at(index)) {
+                self.compact(point);
+            }
             self.trim();
         }
         self.hints.tick();

@@ -153,6 +153,13 @@ impl Members<'_> {
         self.0.hints.full_followers().any(|id| self.0.responses.has(id)) && self.lacks_quorum_with_space()
     }
 
+    /// The last entry that deleted records, if a full follower lacks it.
+    pub(super) fn missed_deletion(self) -> Option<Index> {
+        let deletion = self.0.hints.deletion;
+        let lacks_it = |id| self.0.matched(id).is_some_and(|matched| matched < deletion);
+        self.0.hints.full_followers().any(lacks_it).then_some(deletion)
+    }
+
     fn lacks_quorum_with_space(self) -> bool {
         let has_space = |id: &&ReplicaId| {
             **id == self.0.config.id || (self.0.responses.has(**id) && !self.0.hints.is_full(**id))
