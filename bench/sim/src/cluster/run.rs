@@ -200,7 +200,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     let transactional = TransactionalTopic::begin(context).await;
     let native_queue = NativeQueue::begin(context).await;
     let sequenced = SequencedTopic::begin(context).await;
-    let standby = super::standby::Standby::begin(context, queue.clone()).await;
+    let standby = super::standby::Standby::begin(context, queue.clone(), transactional.clone()).await;
     if !context.plan.link_delay.is_zero() {
         context.apply_link_delay();
     }

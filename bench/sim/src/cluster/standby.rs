@@ -9,6 +9,7 @@ use super::context::ClusterContext;
 use super::plan::ClusterScenario;
 use super::queue::Queue;
 use super::targeted::targeted;
+use super::transactions::{self, TransactionalTopic};
 use super::{Feature, NODES, combined, sim_node, topology};
 use crate::oracle::Invariant;
 use crate::rng::{self, Rng};
@@ -26,7 +27,7 @@ use flumen_mirror::api::{NewMirror, Operation, Response, to_json};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{Mono, ShardId, UnixMillis};
 use flumen_wire::node::MirrorRequest;
-use reader::{SeenLog, SiteReader, TOPICS, exchange};
+use reader::{Seen, SeenLog, SiteReader, TOPICS, exchange};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
@@ -55,6 +56,7 @@ const GAP: u64 = 1_000_000_000_000;
 pub(super) struct Standby {
     context: Rc<ClusterContext>,
     queue: Option<Rc<Queue>>,
+    transactional: Option<Rc<TransactionalTopic>>,
     machines: Vec<ClusterMachine>,
     processes: RefCell<Vec<MemProcess>>,
     calls: Cell<usize>,
@@ -77,7 +79,11 @@ fn main_end(site: &SiteReader) -> u64 {
 }
 
 impl Standby {
-    pub(super) async fn begin(context: &Rc<ClusterContext>, queue: Option<Rc<Queue>>) -> Option<Rc<Standby>> {
+    pub(super) async fn begin(
+        context: &Rc<ClusterContext>,
+        queue: Option<Rc<Queue>>,
+        transactional: Option<Rc<TransactionalTopic>>,
+    ) -> Option<Rc<Standby>> {
         if !context.plan.has_standby {
             return None;
         }
@@ -90,6 +96,7 @@ impl Standby {
         let this = Rc::new(Standby {
             context: context.clone(),
             queue,
+            transactional,
             machines,
             processes,
             calls,
@@ -293,7 +300,7 @@ impl Standby {
             // Only the records beyond the last stable offset can be aborted or lost.
             let stable = early.logs.get(key).map_or(0, |log| log.stable_before_gap);
             let is_torn = |offset| standby.logs[key].next >= GAP && offset >= stable;
-            self.compare(&key.0, &history.logs[key], copy, is_torn)
+            self.compare(key, &history.logs[key], copy, is_torn)
                 .unwrap_or_else(|what| differs(format!("{key:?}: {what}")));
             self.context.count("standby: records compared", copy.records.len() as u64);
         }
@@ -352,15 +359,19 @@ impl Standby {
     /// `is_torn` is true for records that a forced promotion may have aborted.
     fn compare(
         &self,
-        topic: &str,
+        (topic, partition): &(String, i32),
         source: &SeenLog,
         copy: &SeenLog,
         is_torn: impl Fn(u64) -> bool,
     ) -> Result<(), String> {
         let has = |feature| self.context.plan.features.contains(&feature);
         let is_compacted = has(Feature::Compaction) && topic != TOPICS[0];
-        let was_removable =
-            |offset, time| self.queue.as_ref().is_some_and(|queue| queue.was_removable(topic, offset, time));
+        let was_removable = |offset, record: &Seen, time| match &self.transactional {
+            Some(queue) if topic == transactions::TOPIC => {
+                queue.was_removable(*partition as u32, offset, record.is_aborted, time)
+            }
+            _ => self.queue.as_ref().is_some_and(|queue| queue.was_removable(topic, offset, time)),
+        };
         for offset in source
             .records
             .keys()
@@ -380,9 +391,10 @@ impl Standby {
                         || is_compacted
                         || self.has_skipped.get()
                         || is_torn(*offset)
-                        || was_removable(*offset, missing_at)
+                        || was_removable(*offset, theirs, missing_at)
                 }
-                (None, _) => is_compacted || was_removable(*offset, source.read_at(*offset)),
+                (None, Some(ours)) => is_compacted || was_removable(*offset, ours, source.read_at(*offset)),
+                (None, None) => unreachable!("the offset comes from one of the logs"),
             };
             if !is_valid {
                 return Err(format!("at offset {offset}, the source and the standby have {pair:?}"));

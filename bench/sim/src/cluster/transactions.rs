@@ -25,7 +25,7 @@ use crate::oracle::{Invariant, Violation};
 use crate::rng::Rng;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_model::TopicId;
+use flumen_model::{Mono, TopicId};
 use share_consumer::{AUDITORS, ShareConsumer};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +52,8 @@ pub(super) struct TransactionalTopic {
     consumed: RefCell<BTreeMap<(&'static str, u32), Vec<RecordId>>>,
     /// The records that the share group has received.
     audited: RefCell<BTreeSet<RecordId>>,
+    /// When a worker of the cluster first sent the acceptance of a job, by partition and offset.
+    accepted_at: RefCell<BTreeMap<(u32, u64), Mono>>,
     share_sessions: Cell<u32>,
     pub(super) progress: Vec<Rc<Progress>>,
     is_backup_done: Cell<bool>,
@@ -68,6 +70,7 @@ impl TransactionalTopic {
             finished: RefCell::default(),
             consumed: RefCell::default(),
             audited: RefCell::default(),
+            accepted_at: RefCell::default(),
             share_sessions: Cell::new(0),
             progress: (0..=KAFKA_WRITERS).map(|_| Rc::default()).collect(),
             is_backup_done: Cell::new(!plan.has_backups),
@@ -135,6 +138,12 @@ impl TransactionalTopic {
                 );
             }
         }
+    }
+
+    /// Whether a record is an aborted or finished job that a replica was allowed to remove by that time.
+    pub(super) fn was_removable(&self, partition: u32, offset: u64, is_aborted: bool, time: Mono) -> bool {
+        let was_accepted = self.accepted_at.borrow().get(&(partition, offset)).is_some_and(|at| *at <= time);
+        self.plan.is_ordered_queue() && (is_aborted || was_accepted)
     }
 
     fn begin_transaction(&self, writer: usize) -> usize {

@@ -31,3 +31,9 @@ fn a_crash_during_a_backfill_leaves_no_file_of_an_empty_queue() {
     let verdict = verdict(64_017_564_486_009_782, "combined");
     assert_eq!(verdict.violation, None, "{}", verdict.plan);
 }
+
+#[test]
+fn a_standby_may_lack_the_finished_jobs_of_an_ordered_queue_with_transactions() {
+    let verdict = verdict(61_710_789_530_730_500, "standby");
+    assert_eq!(verdict.violation, None, "{}", verdict.plan);
+}

@@ -63,6 +63,10 @@ impl TransactionPlan {
         self.durability == "replicated-memory"
     }
 
+    pub(super) fn is_ordered_queue(&self) -> bool {
+        self.is_queue && self.is_ordered
+    }
+
     /// Whether the log start offset moves.
     pub(super) fn deletes_records(&self) -> bool {
         self.is_queue || self.retention_bytes.is_some()
@@ -90,7 +94,7 @@ impl TransactionPlan {
             .chain(
                 [("queue.order", "key".to_owned()), ("queue.schedule.enable", "true".to_owned())]
                     .into_iter()
-                    .filter(|_| self.is_queue && self.is_ordered),
+                    .filter(|_| self.is_ordered_queue()),
             )
             .chain(queue.into_iter().filter(|_| self.is_queue).map(|(key, value)| (key, value.to_owned())))
             .chain(self.local_retention.into_iter().flat_map(|(key, value)| {

@@ -6,6 +6,7 @@ use super::{OUTPUT, TOPIC, TransactionalTopic, record_id};
 use crate::cluster::partition_client::PartitionClient;
 use crate::oracle::transactions::RecordId;
 use crate::rng;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use flumen_kafka::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
@@ -28,6 +29,8 @@ pub(super) struct ShareConsumer {
     topic: Rc<TransactionalTopic>,
     group: &'static str,
     partition: u32,
+    /// It reads a restored backup instead of the cluster.
+    is_restored: bool,
     client: PartitionClient,
     output: PartitionClient,
     /// The member id, and the share session epoch of the next request.
@@ -43,7 +46,8 @@ impl ShareConsumer {
     ) -> ShareConsumer {
         let client = topic.client(partition).pinned_to(restored);
         let output = topic.client(0).of_topic(OUTPUT).pinned_to(restored);
-        ShareConsumer { topic: topic.clone(), group, partition, client, output, session: None }
+        let is_restored = restored.is_some();
+        ShareConsumer { topic: topic.clone(), group, partition, is_restored, client, output, session: None }
     }
 
     /// Makes the group read all committed records.
@@ -106,7 +110,19 @@ impl ShareConsumer {
             return Some(());
         }
         self.process(acquired(&fetched)).await;
+        if self.group == TOPIC && !self.is_restored {
+            self.note_accepted(&fetched.acquired_records);
+        }
         self.accept(&fetched.acquired_records).await
+    }
+
+    /// Runs before the request, which can take effect although its response is lost.
+    fn note_accepted(&self, ranges: &[AcquiredRecords]) {
+        let now = self.topic.context.backend.now();
+        let mut accepted_at = self.topic.accepted_at.borrow_mut();
+        for offset in ranges.iter().flat_map(|range| range.first_offset..=range.last_offset) {
+            accepted_at.entry((self.partition, offset as u64)).or_insert(now);
+        }
     }
 
     async fn process(&mut self, records: Vec<RecordId>) {
