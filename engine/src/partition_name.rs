@@ -76,7 +76,9 @@ impl fmt::Display for PartitionName {
 macro_rules! log_partition {
     ($level:ident, $name:expr, $($rest:tt)+) => {{
         let name: &$crate::PartitionName = &$name;
-        tracing::$level!(topic = %name.topic(), partition = name.partition(), group = name.raft_group().0, $($rest)+)
+        tracing::$level!(
+            topic = %name.topic(), partition = name.partition(), group = name.raft_group().0, $($rest)+
+        )
     }};
 }
 pub(crate) use log_partition;

@@ -99,7 +99,9 @@ impl<'a> Writer<'a> {
             let has_capacity = has_more && self.open.len() < OPEN_MAX;
             let is_open = !self.open.is_empty();
             tokio::select! {
-                outcome = async { (&mut self.open.front_mut().expect("there is one").1).await }, if is_open => {
+                outcome = async { (&mut self.open.front_mut().expect("there is one").1).await },
+                    if is_open =>
+                {
                     let (number, _) = self.open.pop_front().expect("it was there");
                     if !self.handle_outcome(number, outcome) {
                         return;

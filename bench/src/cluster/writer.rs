@@ -187,16 +187,18 @@ impl Writer {
             }
             let header = in_flight.front().map(|(header, _): &(Header, u32)| *header);
             tokio::select! {
-                response = async { link.receive::<ProduceResponse>(header.expect("guarded by the branch condition")).await },
-                    if header.is_some() =>
-                {
+                response = async {
+                    link.receive::<ProduceResponse>(header.expect("guarded by the branch condition")).await
+                }, if header.is_some() => {
                     let (_, first) = in_flight.pop_front().expect("its header was there");
                     is_refused |= !self.handle_response(first, &response?);
                     last_response = Instant::now();
                 }
                 () = sleep_until(self.next_burst), if has_capacity => {}
                 _ = routes.wait_for(|routes| routes.leader(partition) != Some(node)) => return Ok(()),
-                () = sleep_until(last_response + RESPONSE_TIMEOUT), if header.is_some() => return Err(io::ErrorKind::TimedOut.into()),
+                () = sleep_until(last_response + RESPONSE_TIMEOUT), if header.is_some() => {
+                    return Err(io::ErrorKind::TimedOut.into());
+                }
             }
         }
     }

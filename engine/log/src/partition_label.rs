@@ -63,7 +63,9 @@ impl fmt::Display for PartitionLabel {
 macro_rules! partition_event {
     ($level:ident, $label:expr, $($rest:tt)+) => {{
         let label: &$crate::PartitionLabel = &$label;
-        tracing::$level!(topic = %label.topic(), partition = label.partition.0, group = label.raft_group.0, $($rest)+)
+        tracing::$level!(
+            topic = %label.topic(), partition = label.partition.0, group = label.raft_group.0, $($rest)+
+        )
     }};
 }
 pub(crate) use partition_event;

@@ -150,7 +150,10 @@ impl EventSummaries {
 /// `error = …` or numeric fields, which a summary of one partition repeats. Both lines have the caller's log
 /// target, so a `log_level` filter for that module applies to the summary too.
 macro_rules! summarize {
-    (@record $summaries:expr, $severity:ident, $name:expr, $message:literal, $error:expr, [$($key:ident)*], $($fields:tt)*) => {{
+    (
+        @record $summaries:expr, $severity:ident, $name:expr, $message:literal, $error:expr,
+        [$($key:ident)*], $($fields:tt)*
+    ) => {{
         use $crate::shard::event_summary::{Event, Severity};
         let name: &$crate::PartitionName = &$name;
         $crate::partition_name::log_partition!(debug, name, $($fields)* $message);

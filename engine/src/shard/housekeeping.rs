@@ -93,8 +93,14 @@ impl<B: IoBackend> Shard<B> {
         for (raft_group, corruption) in
             self.missing_batches.take().iter().filter(|(raft_group, _)| self.partition(**raft_group).is_ok())
         {
-            log_partition!(error, self.partition_name(*raft_group), file = %corruption.file.display(), position = corruption.position, what = corruption.what,
-                "acknowledged records may be lost; the partition is read-only and ends before them");
+            log_partition!(
+                error,
+                self.partition_name(*raft_group),
+                file = %corruption.file.display(),
+                position = corruption.position,
+                what = corruption.what,
+                "acknowledged records may be lost; the partition is read-only and ends before them"
+            );
         }
         let result = self.clean_up_or_fail().await;
         if let Err(error) = result {

@@ -48,9 +48,15 @@ impl<B: IoBackend> Shard<B> {
     pub(super) fn fail_over_corrupt_replica(&self, partition: &Partition<B>, found: &CorruptSegment) {
         let raft_group = partition.raft_group();
         let corruption = &found.corruption;
-        log_partition!(error, partition.name(), from = found.from.0, file = %corruption.file.display(), position = corruption.position,
-            what = corruption.what, "stored records are corrupt; other replicas serve them while this one is \
-                repaired");
+        log_partition!(
+            error,
+            partition.name(),
+            from = found.from.0,
+            file = %corruption.file.display(),
+            position = corruption.position,
+            what = corruption.what,
+            "stored records are corrupt; other replicas serve them while this one is repaired"
+        );
         partition.log.segments().expect("records are stored in segments").repairer().mark_for_rewrite(found);
         self.jobs.catch_up.mark_incomplete(raft_group);
         self.wake(partition);

@@ -150,9 +150,12 @@ impl<B: IoBackend> Shard<B> {
         while !self.closing.get() {
             match self.log.discard_partition(topic, number).await {
                 Ok(had_files) => return Ok(had_files),
-                Err(error) => {
-                    log_partition!(error, self.partition_name(raft_group), %error, "failed to delete a replica's files; retrying")
-                }
+                Err(error) => log_partition!(
+                    error,
+                    self.partition_name(raft_group),
+                    %error,
+                    "failed to delete a replica's files; retrying"
+                ),
             }
             self.backend.sleep(RETRY_INTERVAL).await;
         }

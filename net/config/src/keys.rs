@@ -87,11 +87,15 @@ impl Key {
                         .to_owned()),
                 }
             }
-            Storage::Topic(setting) if [QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE].contains(&setting.key) => match text.trim() {
-"none" | "false" => Ok(()),
-_ => Err("must be equal on all nodes; set it on each queue, with `flumen topic alter NAME --set`".to_owned()),
-},
-Storage::Topic(_) if text.trim().eq_ignore_ascii_case(REPLICATED_MEMORY) => Err(format!(
+            Storage::Topic(setting) if [QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE].contains(&setting.key) => {
+                match text.trim() {
+                    "none" | "false" => Ok(()),
+                    _ => Err("must be equal on all nodes; set it on each queue, with \
+                              `flumen topic alter NAME --set`"
+                        .to_owned()),
+                }
+            }
+            Storage::Topic(_) if text.trim().eq_ignore_ascii_case(REPLICATED_MEMORY) => Err(format!(
                 "cannot be {REPLICATED_MEMORY}; set that on each topic, with `--set \
                  durability={REPLICATED_MEMORY}`"
             )),
@@ -425,9 +429,11 @@ fn client_limits() -> Vec<Key> {
         key!("limits" "connections_per_address_max", Count, limits.connections_per_address_max,
             "Maximum number of client connections from one IP address (Kafka's max.connections.per.ip). \
              The default is no limit, because clients behind NAT share an address."),
-        key!("limits" "connections_per_address_overrides", AddressCounts, limits.connections_per_address_overrides,
+        key!("limits" "connections_per_address_overrides", AddressCounts,
+            limits.connections_per_address_overrides,
             "The IP addresses that have another limit, such as \"10.0.0.7:200,[::1]:50\"."),
-        key!("limits" "requests_in_flight_per_connection_max", Count, limits.requests_in_flight_per_connection_max,
+        key!("limits" "requests_in_flight_per_connection_max", Count,
+            limits.requests_in_flight_per_connection_max,
             "Maximum number of in-flight requests per connection. At the limit, the node stops reading \
              from the connection."),
         key!("limits" "consumer_groups_max", Count, limits.consumer_groups_max,

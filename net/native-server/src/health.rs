@@ -108,7 +108,10 @@ fn queue_risks<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
 }
 
 fn tiering(health: &StoreHealth) -> Value {
-    let list = |key: &str, names: &[String]| json!({ "count": names.len(), key: names[..names.len().min(PARTITIONS_NAMED_MAX)] });
+    let list = |key: &str, names: &[String]| {
+        let named = &names[..names.len().min(PARTITIONS_NAMED_MAX)];
+        json!({ "count": names.len(), key: named })
+    };
     json!({
         "reachable": health.is_reachable,
         "claimed": health.claim.is_some(),
@@ -229,14 +232,18 @@ fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Valu
         "id": view.identity().map(|identity| identity.cluster.to_string()),
         "controller": shard.leader_of(RaftGroupId::METADATA).map(|node| node.0),
         "coordinator": shard.leader_of(RaftGroupId::OFFSETS).map(|node| node.0),
-        "nodes": view.nodes().iter().map(|node| node_status(node, held.get(&node.id).copied().unwrap_or(0))).collect::<Vec<_>>(),
+        "nodes": Value::from_iter(
+            view.nodes().iter().map(|node| node_status(node, held.get(&node.id).copied().unwrap_or(0)))
+        ),
         "partitions": view.partition_count(),
         "stopped": status.unavailable,
         "stop_with": by_node(&status.unavailable_without),
         "rack_loss": Value::from_iter(view.rack_losses(min_insync).into_iter().map(|(rack, loss)| {
             (rack, json!({ "partitions": loss.partitions, "metadata": loss.stops_metadata }))
         })),
-        "maintenance": Value::from_iter(view.nodes().iter().filter(|node| policy.is_in_maintenance(node.id)).map(|node| node.id.0)),
+        "maintenance": Value::from_iter(
+            view.nodes().iter().filter(|node| policy.is_in_maintenance(node.id)).map(|node| node.id.0)
+        ),
         "unknown_leader_racks": policy.unknown_racks(),
         "lost_with": by_node(&status.lost_with),
         "voters": shard.voters().iter().map(|node| node.0).collect::<Vec<_>>(),

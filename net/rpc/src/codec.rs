@@ -113,7 +113,9 @@ macro_rules! kinds {
                 let kind = self.kind();
                 let frame = match self {
                     $(AnyRequest::$name(request) => encode_frame(id, kind, request),)*
-                    $(AnyRequest::Groups(AnyGroupRequest::$question(question)) => encode_frame(id, kind, question),)*
+                    $(AnyRequest::Groups(AnyGroupRequest::$question(question)) => {
+                        encode_frame(id, kind, question)
+                    })*
                 };
                 check_size(&frame).map(|()| frame)
             }
@@ -121,7 +123,9 @@ macro_rules! kinds {
             fn of(frame: &RpcFrame) -> Result<AnyRequest> {
                 Ok(match frame.kind {
                     $($number => AnyRequest::$name(Codec::decode(frame)?),)*
-                    $($question_number => AnyRequest::Groups(AnyGroupRequest::$question(Codec::decode(frame)?)),)*
+                    $($question_number => {
+                        AnyRequest::Groups(AnyGroupRequest::$question(Codec::decode(frame)?))
+                    })*
                     kind => {
                         let message = format!("this node does not support RPC requests of kind {kind}; \
                             upgrade it");
@@ -135,14 +139,18 @@ macro_rules! kinds {
             fn pack(self, id: u64) -> Vec<Bytes> {
                 match self {
                     $(AnyResponse::$name(response) => encode_frame(id, $number, response),)*
-                    $(AnyResponse::Groups(AnyGroupResponse::$question(response)) => encode_frame(id, $question_number, response),)*
+                    $(AnyResponse::Groups(AnyGroupResponse::$question(response)) => {
+                        encode_frame(id, $question_number, response)
+                    })*
                 }
             }
 
             fn of(frame: &RpcFrame) -> Result<AnyResponse> {
                 Ok(match frame.kind {
                     $($number => AnyResponse::$name(Codec::decode(frame)?),)*
-                    $($question_number => AnyResponse::Groups(AnyGroupResponse::$question(Codec::decode(frame)?)),)*
+                    $($question_number => {
+                        AnyResponse::Groups(AnyGroupResponse::$question(Codec::decode(frame)?))
+                    })*
                     ERROR_KIND => return Err(frame.error()?),
                     _ => return Err(malformed()),
                 })

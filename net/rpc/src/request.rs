@@ -337,7 +337,9 @@ macro_rules! requests {
 
         /// A response of any kind.
         #[derive(Debug)]
-        pub enum AnyResponse { $(#[doc = concat!("The response to [`", stringify!($request), "`].")] $name($response),)* }
+        pub enum AnyResponse {
+            $(#[doc = concat!("The response to [`", stringify!($request), "`].")] $name($response),)*
+        }
 
         $(
             impl From<$request> for AnyRequest {

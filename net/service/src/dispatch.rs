@@ -21,12 +21,21 @@ macro_rules! dispatch {
             match request {
                 AnyRequest::Append(request) => service.append(request),
                 $(AnyRequest::$read_kind(request) => {
-                    let (shard, response) = (service.shard.clone(), Box::pin(service.$read_handler(request)));
-                    PendingResponse::boxed(async move { shard.wait_for_acked(|_| true).await; response.await }, AnyResponse::$read_kind)
+                    let shard = service.shard.clone();
+                    let response = Box::pin(service.$read_handler(request));
+                    let after_acks = async move {
+                        shard.wait_for_acked(|_| true).await;
+                        response.await
+                    };
+                    PendingResponse::boxed(after_acks, AnyResponse::$read_kind)
                 })*
-                $(AnyRequest::$kind(request) => PendingResponse::boxed(service.$handler(request), AnyResponse::$kind),)*
+                $(AnyRequest::$kind(request) => {
+                    PendingResponse::boxed(service.$handler(request), AnyResponse::$kind)
+                })*
                 $($(AnyRequest::$role_kind(request) => match service.$role.clone() {
-                    Some(role) => PendingResponse::boxed(role.$role_handler(request), AnyResponse::$role_kind),
+                    Some(role) => {
+                        PendingResponse::boxed(role.$role_handler(request), AnyResponse::$role_kind)
+                    }
                     None => wrong_shard(),
                 },)*)*
             }

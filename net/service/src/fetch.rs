@@ -206,8 +206,12 @@ impl<B: IoBackend> ShardService<B> {
         if part.source == FetchSource::AnyReplica {
             partition.admit_reader(part.offset, self.shard.backend().now())?;
         }
-        let is_redirected = matches!(part.source, FetchSource::Redirect(node) if partition.may_redirect_to(node))
-            && part.offset <= partition.high_watermark();
+        let is_redirected = match part.source {
+            FetchSource::Redirect(node) => {
+                partition.may_redirect_to(node) && part.offset <= partition.high_watermark()
+            }
+            _ => false,
+        };
         let is_downloading = !is_redirected
             && partition.remote().serves(part.offset)
             && self.is_downloading(state, &partition, part)?;

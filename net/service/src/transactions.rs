@@ -89,8 +89,12 @@ impl<B: IoBackend> ShardService<B> {
                     .into_iter()
                     .filter(|(_, open)| orphans.contains(&open.number))
                 {
-                    tracing::warn!(partition = %self.shard.partition_name(raft_group), producer_id = open.producer.id.0, first_offset = open.first_offset.0,
-                        "aborting a transaction that the coordinator does not know");
+                    tracing::warn!(
+                        partition = %self.shard.partition_name(raft_group),
+                        producer_id = open.producer.id.0,
+                        first_offset = open.first_offset.0,
+                        "aborting a transaction that the coordinator does not know"
+                    );
                     let shard = self.shard.clone();
                     drop(self.shard.backend().spawn(async move {
                         shard.write_markers(open.producer, open.number, Decision::Abort, &[raft_group]).await

@@ -83,7 +83,9 @@ macro_rules! in_order {
 pub(crate) use in_order;
 
 in_order! {
-    ReassignmentProgress, at least 29 { moving, waiting, bytes_left, leaders_astray, is_balancing, leaving, obstacles }
+    ReassignmentProgress, at least 29 {
+        moving, waiting, bytes_left, leaders_astray, is_balancing, leaving, obstacles
+    }
     QuorumLoss, at least 36 { group, topic, partition, keeper, end, records_missing }
 }
 

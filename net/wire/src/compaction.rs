@@ -12,8 +12,8 @@ pub const COMPACTION_PARTITIONS_MAX: usize = 256;
 
 crate::cluster::in_order! {
     CompactionReport, at least 97 {
-        ordered_up_to, ordered_horizon, passed, cleaned, horizon, bytes, dirty_bytes, is_pending, pass_bytes_done,
-        pass_bytes_total, last_pass, last_pass_bytes_freed, hold, hold_detail
+        ordered_up_to, ordered_horizon, passed, cleaned, horizon, bytes, dirty_bytes, is_pending,
+        pass_bytes_done, pass_bytes_total, last_pass, last_pass_bytes_freed, hold, hold_detail
     }
 }
 

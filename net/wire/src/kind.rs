@@ -50,7 +50,11 @@ pub enum Role {
 /// that module.
 macro_rules! table {
     (
-        requests { $($(#[$doc:meta])* $name:ident = $number:literal, $request:ident => $reply:ident, $flow:ident, $by:ident, since $since:literal;)* }
+        requests { $(
+            $(#[$doc:meta])*
+            $name:ident = $number:literal, $request:ident => $reply:ident, $flow:ident, $by:ident,
+            since $since:literal;
+        )* }
         pushes { $($(#[$push_doc:meta])* $push:ident = $push_number:literal, since $push_since:literal;)* }
     ) => {
         /// The type of a frame.

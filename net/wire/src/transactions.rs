@@ -11,7 +11,10 @@ use flumen_model::{PartitionNumber, RaftGroupId, Result};
 
 number! {
     TransactionStatus = u8, |own: &Self| *own as u8,
-        |wire: u8| Self::ALL.get(usize::from(wire)).copied().ok_or_else(|| malformed("the transaction state is unknown"));
+        |wire: u8| {
+            let status = Self::ALL.get(usize::from(wire));
+            status.copied().ok_or_else(|| malformed("the transaction state is unknown"))
+        };
 }
 
 crate::cluster::in_order! {

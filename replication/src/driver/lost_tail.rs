@@ -16,11 +16,12 @@ impl Driver {
         let log = &self.raw.raft.raft_log;
         let covered = m.entries.iter().take_while(|entry| entry.index <= log.committed);
         let term = covered.last().map_or(m.log_term, |entry| entry.term);
+        // A larger step is a forced recovery, whose loss an operator has accepted.
+        let is_later_than = |own: u64| own > 0 && (own + 1..own + u64::from(Term::LOSS_STEP)).contains(&term);
         m.msg_type == MessageType::MsgAppend
             && m.to == self.config.id.0
             && m.index <= log.committed
-            // A larger step is a forced recovery, whose loss an operator has accepted.
-            && log.term(log.committed).is_ok_and(|own| own > 0 && (own + 1..own + u64::from(Term::LOSS_STEP)).contains(&term))
+            && log.term(log.committed).is_ok_and(is_later_than)
     }
 }
 

@@ -107,7 +107,8 @@ pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
 
 thread_local! {
     /// Cache of freshly formatted disks by node count and core count, shared by all seeds.
-    static FORMATTED: RefCell<BTreeMap<(usize, usize), Vec<MemWorld>>> = const { RefCell::new(BTreeMap::new()) };
+    static FORMATTED: RefCell<BTreeMap<(usize, usize), Vec<MemWorld>>> =
+        const { RefCell::new(BTreeMap::new()) };
 }
 
 /// Gives each machine a disk with a formatted directory.

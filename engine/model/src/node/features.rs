@@ -33,7 +33,8 @@ macro_rules! features {
         /// The bits that this build knows.
         pub const FEATURES_KNOWN: u64 = $($bit)|*;
         /// The bits that nodes need not negotiate.
-        pub const FEATURES_OF_MEMBERS: u64 = $(if matches!(Scope::$scope, Scope::Directory) { $bit } else { 0 })|*;
+        pub const FEATURES_OF_MEMBERS: u64 =
+            $(if matches!(Scope::$scope, Scope::Directory) { $bit } else { 0 })|*;
         const _: () = assert!($(u64::is_power_of_two($bit))&&*, "a feature has one bit");
     };
 }

@@ -407,7 +407,10 @@ impl Coordinator {
     /// The group has no members.
     pub fn leave(&mut self, now: Now, request: LeaveGroup) -> Result<Vec<Result<()>>> {
         let name = group_name(&request.group)?;
-        let leave = |group: &mut GroupKind, context: &mut Context<'_>| either!(group, group => group.leave(context, request.members));
+        let leave = |group: &mut GroupKind, context: &mut Context<'_>| {
+            let members = request.members;
+            either!(group, group => group.leave(context, members))
+        };
         let responses = self.step(now, &name, leave);
         responses.ok_or_else(unknown_member)
     }

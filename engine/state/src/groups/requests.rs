@@ -469,11 +469,15 @@ macro_rules! requests {
     ($($request:ident -> $response:ty;)*) => {
         /// Any group request, for sending between cores.
         #[derive(Clone, Debug, PartialEq, Eq)]
-        pub enum AnyGroupRequest { $(#[doc = concat!("See [`", stringify!($request), "`].")] $request($request),)* }
+        pub enum AnyGroupRequest {
+            $(#[doc = concat!("See [`", stringify!($request), "`].")] $request($request),)*
+        }
 
         /// Any group response, for sending between cores.
         #[derive(Clone, Debug, PartialEq, Eq)]
-        pub enum AnyGroupResponse { $(#[doc = concat!("The response to [`", stringify!($request), "`].")] $request($response),)* }
+        pub enum AnyGroupResponse {
+            $(#[doc = concat!("The response to [`", stringify!($request), "`].")] $request($response),)*
+        }
 
         $(
             impl From<$request> for AnyGroupRequest {

@@ -257,9 +257,10 @@ impl Command {
             | Command::Topology(TopologyChange::SetReplication(_, replication)) => {
                 replication.is_above_three()
             }
-            Command::Mirror(change) => {
-                matches!(&**change, MirrorChange::CreateTopic(create, _) if create.replication.is_above_three())
-            }
+            Command::Mirror(change) => match &**change {
+                MirrorChange::CreateTopic(create, _) => create.replication.is_above_three(),
+                _ => false,
+            },
             Command::Tiering(TieringChange::Restore(create, ..)) => create.replication.is_above_three(),
             Command::Topology(TopologyChange::SetVoters(voters)) => voters.len() > FAILOVER_REPLICAS,
             Command::Topology(TopologyChange::Assign(all)) => {

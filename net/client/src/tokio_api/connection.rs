@@ -81,7 +81,9 @@ impl Socket {
             false => Interest::READABLE,
         };
         tokio::select! {
-            ready = self.stream.ready(interest) => ready.map(drop).map_err(|error| failed("read from", &error)),
+            ready = self.stream.ready(interest) => {
+                ready.map(drop).map_err(|error| failed("read from", &error))
+            }
             () = self.changed.notified() => Ok(()),
         }
     }

@@ -21,7 +21,8 @@ use std::sync::Arc;
 /// ```no_run
 /// # use flumen_client::{Client, CommitError, GroupSettings, NewRecord, TransactionSettings};
 /// # async fn run(client: Client) -> Result<(), Box<dyn std::error::Error>> {
-/// // The producer comes first, so that its predecessor cannot commit after the subscriber has fetched its offsets.
+/// // The producer comes first, so that its predecessor cannot commit after the subscriber has fetched
+/// // its offsets.
 /// let mut producer = client.transactional_producer(TransactionSettings::new("billing-1")).await?;
 /// let settings = GroupSettings { auto_commit: false, ..Default::default() };
 /// let mut orders = client.consumer_group("billing", &["orders"], settings)?;

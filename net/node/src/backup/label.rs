@@ -32,8 +32,8 @@ pub struct Label {
 impl Label {
     /// `None` if the directory is not a backup, or no longer one.
     pub(crate) fn of(superblock: &Superblock) -> Option<Label> {
-        match superblock.node_name.trim_end_matches(staged::COMMITTED_SUFFIX).split(' ').collect::<Vec<_>>()[..]
-        {
+        let name = superblock.node_name.trim_end_matches(staged::COMMITTED_SUFFIX);
+        match name.split(' ').collect::<Vec<_>>()[..] {
             ["backup", "of", of] => Some(Label { of: of.parse().ok()?, moment: None, missing: 0 }),
             ["backup", "of", of, "at", ms, "without", missing] => {
                 let moment = Some(UnixMillis(ms.parse().ok()?));

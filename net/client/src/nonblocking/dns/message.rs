@@ -49,9 +49,10 @@ impl Request {
             return Some(Response::Rejected(format!("{code:?}")));
         }
         let name = Name::new_unchecked(&self.name);
-        let packet = Packet::parse(bytes).ok().filter(
-            |packet| matches!(&packet.questions[..], [only] if only.qname == name && only.qtype == self.family.into()),
-        );
+        let packet = Packet::parse(bytes).ok().filter(|packet| match &packet.questions[..] {
+            [only] => only.qname == name && only.qtype == self.family.into(),
+            _ => false,
+        });
         let found = packet.as_ref().map_or(Vec::new(), |packet| self.addresses(packet));
         if found.is_empty() && has(PacketFlag::TRUNCATION) {
             return Some(Response::Truncated);
