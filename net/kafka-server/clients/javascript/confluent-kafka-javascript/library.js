@@ -26,6 +26,15 @@ module.exports = (address) => {
         await consumer.subscribe({ topic })
         await consumer.run({ eachMessage })
       }
+      // The client's own method resolves before the broker responds, so its retry of a commit can overwrite a later one.
+      consumer.commitOffsets = (offsets) => {
+        if (offsets.length === 0) return
+        try {
+          consumer._getInternalClient().commitSync(offsets.map((one) => ({ ...one, offset: Number(one.offset) })))
+        } catch (error) {
+          return `failed ${error.message}`
+        }
+      }
       return consumer
     },
   }
