@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from urllib.request import urlopen
 
+from confluent_kafka import KafkaError, KafkaException
 from lines import Cannot
 from mirror.sites import Clients, mirror, stopping, wait_until_promotable
 from node import FLUMEN, Cluster
@@ -18,6 +19,7 @@ from programs import becomes
 from seaweed import BUCKET, seaweed, url_at
 
 CLONE_NEWNS, DISK_MIB, PARTITIONS, RECORD_BYTES, TRANSACTION_MIB = 0x20000, 320, 3, 1 << 14, 4
+TRANSACTION_RECORDS = (TRANSACTION_MIB << 20) // RECORD_BYTES
 SETTINGS = ["shards=1", "cores=1", "segment_bytes=8MiB", "tiering.object_bytes=8MiB", "tiering.upload_ms=3s"]
 SETTINGS += ["limits.disk_refuse_bytes=32MiB", "limits.disk_warn_bytes=48MiB"]
 # A cluster deletes restored objects only after it has held its claim on the store for ten minutes.
@@ -45,17 +47,40 @@ class Writer:
     def write(self, mebibytes):
         """Every fifth transaction is aborted."""
         for number in range(mebibytes // TRANSACTION_MIB):
-            acked = []
-            self.producer.begin_transaction()
-            for at in range((TRANSACTION_MIB << 20) // RECORD_BYTES):
+            self.transact(commits=number % 5 != 1)
+
+    def transact(self, commits):
+        self.producer.begin_transaction()
+        acked = self.produce()
+        if not commits:
+            self.producer.abort_transaction(120)
+            return
+        try:
+            self.producer.commit_transaction(120)
+        except KafkaException as exception:
+            # If a full disk rejects a batch and has space for the next one, librdkafka requires an abort.
+            error = exception.args[0]
+            if not error.txn_requires_abort() or error.code() != KafkaError.OUT_OF_ORDER_SEQUENCE_NUMBER:
+                raise
+            print(f"repeating a transaction: {error}", flush=True)
+            self.producer.abort_transaction(120)
+            self.transact(commits)
+        else:
+            assert len(acked) == TRANSACTION_RECORDS
+            self.committed += [(one.partition(), one.offset(), zlib.crc32(one.value())) for one in acked]
+
+    def produce(self):
+        acked = []
+        try:
+            for at in range(TRANSACTION_RECORDS):
                 value = os.urandom(32).hex() * (RECORD_BYTES // 64)
-                self.producer.produce("history", value, partition=at % PARTITIONS, on_delivery=lambda _, one, to=acked: to.append(one))
-            assert self.producer.flush(120) == 0
-            if number % 5 == 1:
-                self.producer.abort_transaction(120)
-            else:
-                self.producer.commit_transaction(120)
-                self.committed += [(one.partition(), one.offset(), zlib.crc32(one.value())) for one in acked]
+                self.producer.produce("history", value, partition=at % PARTITIONS, on_delivery=lambda _, one: acked.append(one))
+        except KafkaException as exception:
+            # The transaction has failed, and its commit reports the cause.
+            if exception.args[0].code() != KafkaError._STATE:
+                raise
+        assert self.producer.flush(120) == 0
+        return acked
 
 
 def lines_of(command, meanwhile):
