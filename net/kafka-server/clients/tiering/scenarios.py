@@ -20,6 +20,7 @@ from seaweed import BUCKET, seaweed, url_at
 
 CLONE_NEWNS, DISK_MIB, PARTITIONS, RECORD_BYTES, TRANSACTION_MIB = 0x20000, 320, 3, 1 << 14, 4
 TRANSACTION_RECORDS = (TRANSACTION_MIB << 20) // RECORD_BYTES
+TRANSACTION_ATTEMPTS = 3
 SETTINGS = ["shards=1", "cores=1", "segment_bytes=8MiB", "tiering.object_bytes=8MiB", "tiering.upload_ms=3s"]
 SETTINGS += ["limits.disk_refuse_bytes=32MiB", "limits.disk_warn_bytes=48MiB"]
 # A cluster deletes restored objects only after it has held its claim on the store for ten minutes.
@@ -50,37 +51,42 @@ class Writer:
             self.transact(commits=number % 5 != 1)
 
     def transact(self, commits):
+        for _ in range(TRANSACTION_ATTEMPTS):
+            try:
+                return self.attempt(commits)
+            except KafkaException as exception:
+                # If a full disk rejects a batch and space is freed before the next one, librdkafka requires an abort.
+                error = exception.args[0]
+                if not error.txn_requires_abort() or error.code() != KafkaError.OUT_OF_ORDER_SEQUENCE_NUMBER:
+                    raise
+                print(f"a transaction failed: {error}", flush=True)
+                self.producer.abort_transaction(120)
+        raise AssertionError(f"a transaction failed {TRANSACTION_ATTEMPTS} times with a wrong sequence number")
+
+    def attempt(self, commits):
         self.producer.begin_transaction()
         acked = self.produce()
-        if not commits:
+        is_complete = len(acked) == TRANSACTION_RECORDS
+        if is_complete and not commits:
             self.producer.abort_transaction(120)
             return
-        try:
-            self.producer.commit_transaction(120)
-        except KafkaException as exception:
-            # If a full disk rejects a batch and has space for the next one, librdkafka requires an abort.
-            error = exception.args[0]
-            if not error.txn_requires_abort() or error.code() != KafkaError.OUT_OF_ORDER_SEQUENCE_NUMBER:
-                raise
-            print(f"repeating a transaction: {error}", flush=True)
-            self.producer.abort_transaction(120)
-            self.transact(commits)
-        else:
-            assert len(acked) == TRANSACTION_RECORDS
-            self.committed += [(one.partition(), one.offset(), zlib.crc32(one.value())) for one in acked]
+        # The commit of a failed transaction raises the cause, which an abort would hide.
+        self.producer.commit_transaction(120)
+        assert is_complete
+        self.committed += [(one.partition(), one.offset(), zlib.crc32(one.value())) for one in acked]
 
     def produce(self):
-        acked = []
+        reports = []
         try:
             for at in range(TRANSACTION_RECORDS):
                 value = os.urandom(32).hex() * (RECORD_BYTES // 64)
-                self.producer.produce("history", value, partition=at % PARTITIONS, on_delivery=lambda _, one: acked.append(one))
+                self.producer.produce("history", value, partition=at % PARTITIONS, on_delivery=lambda *one: reports.append(one))
         except KafkaException as exception:
             # The transaction has failed, and its commit reports the cause.
             if exception.args[0].code() != KafkaError._STATE:
                 raise
         assert self.producer.flush(120) == 0
-        return acked
+        return [record for error, record in reports if error is None]
 
 
 def lines_of(command, meanwhile):
