@@ -196,6 +196,14 @@ fn a_very_high_ratio_is_accepted_in_small_steps() {
 }
 
 #[test]
+fn an_empty_payload_is_no_compressed_stream() {
+    for codec in CODECS {
+        let step = stream::decoder(codec, &[]).and_then(|mut decoder| decoder.advance());
+        assert_eq!(step.map_err(|error| error.code), Err(Code::InvalidBatch), "{codec:?}");
+    }
+}
+
+#[test]
 fn input_without_output_takes_steps_too() {
     let plain = plain_records(1);
     for codec in [Compression::Gzip, Compression::Zstd] {

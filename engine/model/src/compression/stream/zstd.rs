@@ -14,7 +14,8 @@ const STEP_INPUT_BYTES: usize = 16 * 1024;
 pub(super) struct Zstd<'a> {
     context: DCtx<'static>,
     rest: &'a [u8],
-    is_between_frames: bool,
+    /// False at the start, since a payload needs at least one frame.
+    is_after_frame: bool,
     output: Vec<u8>,
 }
 
@@ -22,21 +23,21 @@ impl<'a> Zstd<'a> {
     pub(super) fn new(payload: &'a [u8]) -> Result<Zstd<'a>> {
         let mut context = DCtx::try_create().ok_or_else(out_of_memory)?;
         context.set_parameter(DParameter::WindowLogMax(ZSTD_WINDOW_LOG_MAX)).map_err(error_of)?;
-        Ok(Zstd { context, rest: payload, is_between_frames: true, output: Vec::with_capacity(STEP_BYTES) })
+        Ok(Zstd { context, rest: payload, is_after_frame: false, output: Vec::with_capacity(STEP_BYTES) })
     }
 }
 
 impl Decoder for Zstd<'_> {
     fn advance(&mut self) -> Result<bool> {
-        if self.rest.is_empty() && self.is_between_frames {
+        if self.rest.is_empty() && self.is_after_frame {
             return Ok(false);
         }
         self.output.clear();
         let mut input = InBuffer::around(&self.rest[..self.rest.len().min(STEP_INPUT_BYTES)]);
         let mut output = OutBuffer::around(&mut self.output);
         let expected = self.context.decompress_stream(&mut output, &mut input).map_err(error_of)?;
-        self.is_between_frames = expected == 0;
-        if self.rest.is_empty() && self.output.is_empty() && !self.is_between_frames {
+        self.is_after_frame = expected == 0;
+        if self.rest.is_empty() && self.output.is_empty() && !self.is_after_frame {
             return Err(decompression_failed(Compression::Zstd, "the frame is truncated"));
         }
         self.rest = &self.rest[input.pos()..];
