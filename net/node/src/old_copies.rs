@@ -11,7 +11,7 @@ use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, select2, timeout};
-use flumen_log::superblock::{FEATURES_KNOWN, Superblock};
+use flumen_log::superblock::{Feature, Superblock};
 use flumen_model::{Lsn, NodeId, Result, ShardId};
 use flumen_peers::Roster;
 use positions::{Gap, Position, PositionExchange};
@@ -28,12 +28,18 @@ const FILE: &str = "peer-positions.state";
 /// A running node saves positions that are this old, so that snapshots of all nodes need not be of the same
 /// instant.
 const SAVE_DELAY: Duration = Duration::from_secs(60);
-/// A start waits this long to reach a node of this release, and then this long for its confirmation.
+/// A start waits this long to reach a node that exchanges positions, and then this long for its confirmation.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(300);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// A drive that hangs must not prevent the stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Whether a node that knows these features exchanges positions. The exchange has no bit of its own: it was
+/// released together with this one.
+fn exchanges_positions(features_known: u64) -> bool {
+    Feature::FinishedJobs.is_in(features_known)
+}
 
 /// What a shard's core and the check tell each other about the shard's journal.
 #[derive(Default)]
@@ -114,8 +120,9 @@ impl<B: IoBackend> OldCopyCheck<B> {
 
     /// Delays the start, so that a sole replica on an old copy acknowledges nothing.
     pub(crate) async fn wait_for_confirmation(&self, roster: &Roster) {
-        let has_contact =
-            || roster.peers().into_iter().any(|node| roster.features_of(node) == Some(FEATURES_KNOWN));
+        let has_contact = || {
+            roster.peers().into_iter().filter_map(|node| roster.features_of(node)).any(exchanges_positions)
+        };
         let began = self.backend.now();
         let until = || began.plus(if has_contact() { CONFIRMATION_TIMEOUT } else { CONTACT_TIMEOUT });
         while !self.exchange.borrow().is_confirmed()
@@ -227,5 +234,22 @@ impl<B: IoBackend> OldCopyCheck<B> {
                 saved = next;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::exchanges_positions;
+    use flumen_log::superblock::FEATURES_KNOWN;
+
+    #[test]
+    fn a_start_waits_for_the_confirmation_of_every_release_from_0_1_3_on() {
+        let release_0_1_2 = (1 << 24) - 1;
+        let release_0_1_3 = (1 << 30) - 1;
+        let later_release = FEATURES_KNOWN | 1 << 62;
+        assert!(!exchanges_positions(release_0_1_2));
+        assert!(exchanges_positions(release_0_1_3));
+        assert!(exchanges_positions(FEATURES_KNOWN));
+        assert!(exchanges_positions(later_release));
     }
 }
