@@ -1,6 +1,6 @@
-//! Build script that sets `FLUMEN_COMMIT` (the abbreviated commit, or `unknown`) and `FLUMEN_VERSION` (the
-//! text of `--version`). A build without git history can name its commit in the environment variable
-//! `FLUMEN_COMMIT`.
+//! Build script that sets `FLUMEN_COMMIT` (the abbreviated commit, or `unknown`), `FLUMEN_VERSION` (the text
+//! of `--version`) and `FLUMEN_OPT_LEVEL` (this crate's optimization level). A build without git history can
+//! name its commit in the environment variable `FLUMEN_COMMIT`.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,6 +13,7 @@ fn main() {
     let commit = given.or_else(checked_out_commit).unwrap_or_else(|| "unknown".to_owned());
     println!("cargo::rustc-env=FLUMEN_COMMIT={commit}");
     println!("cargo::rustc-env=FLUMEN_VERSION={} (commit {commit})", env!("CARGO_PKG_VERSION"));
+    println!("cargo::rustc-env=FLUMEN_OPT_LEVEL={}", std::env::var("OPT_LEVEL").expect("Cargo sets it"));
 }
 
 fn checked_out_commit() -> Option<String> {

@@ -1,5 +1,5 @@
 //! The command line: the arguments of all subcommands, their output and exit codes, and the subcommands that
-//! administer a cluster. A release build does not optimize this crate, so code that runs for each record
+//! administer a cluster. A release build optimizes this crate for size, so code that runs for each record
 //! belongs in the `flumen` crate.
 #![forbid(unsafe_code)]
 
@@ -12,3 +12,6 @@ pub mod print;
 
 /// The abbreviated commit of this build, or `unknown`.
 pub const COMMIT: &str = env!("FLUMEN_COMMIT");
+
+/// Whether this is an optimized build. Every profile that optimizes the node also optimizes this crate.
+pub const IS_OPTIMIZED: bool = !matches!(env!("FLUMEN_OPT_LEVEL").as_bytes(), b"0");

@@ -22,6 +22,10 @@ use flumen_config::{KeyNames, LoadedConfig};
 use std::path::Path;
 use std::process::ExitCode;
 
+/// What `start` and `bench` print on standard error in a build without optimization.
+const UNOPTIMIZED_WARNING: &str = "this build is unoptimized, and several times slower than a release build; for \
+    production and benchmarks, install a package or build with `cargo build --release`";
+
 /// Runs the subcommand that the arguments of this process name.
 pub fn run() -> ExitCode {
     let cli = match flumen_cli::args::parse(std::env::args_os()) {
@@ -106,7 +110,12 @@ fn start_node(args: &ConfigArgs) -> Exit {
         Ok(loaded)
     });
     match loaded {
-        Ok(loaded) => start::start(&loaded, args),
+        Ok(loaded) => {
+            if !flumen_cli::IS_OPTIMIZED {
+                tracing::warn!("{UNOPTIMIZED_WARNING}");
+            }
+            start::start(&loaded, args)
+        }
         Err(error) => {
             logging::report_error(&error.message);
             Exit::Config

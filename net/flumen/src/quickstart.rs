@@ -89,6 +89,8 @@ fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
 fn target(args: &QuickstartArgs, node: &Node) -> Target {
     match args.lines {
         Some(lines) => Target { lines, bytes: 0 },
+        // An unoptimized build would take long to fill the journals, and its speeds mean little.
+        None if !flumen_cli::IS_OPTIMIZED => Target { lines: LINES_MIN, bytes: 0 },
         None => {
             Target { lines: LINES_MIN, bytes: JOURNAL_WRAPS * node.journal_bytes * u64::from(node.shards) }
         }
@@ -188,6 +190,7 @@ fn report(
     let all_received = subscribers.len() == EARLY + 1 && subscribers.iter().all(Subscriber::is_ok);
     Ok(Report {
         ok: all_received && records == published.lines,
+        optimized: flumen_cli::IS_OPTIMIZED,
         source: source.name.clone(),
         source_lines: source.len(),
         server: node.address.to_string(),

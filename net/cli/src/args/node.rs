@@ -184,7 +184,7 @@ pub struct QuickstartArgs {
     #[arg(long, alias = "stay")]
     pub keep_running: bool,
     /// Number of lines to produce [default: at least 200,000, and until the journal has wrapped around
-    /// twice].
+    /// twice; 200,000 in an unoptimized build].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub lines: Option<u64>,
 }

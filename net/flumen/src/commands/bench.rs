@@ -36,6 +36,9 @@ pub(crate) fn run(args: &BenchArgs, cli: &Cli) -> ExitCode {
     }
     args.common.credentials = credentials::path(cli);
     args.common.json_only |= cli.json;
+    if !flumen_cli::IS_OPTIMIZED {
+        print::note(&format!("warning: {}", crate::UNOPTIMIZED_WARNING));
+    }
     flumen_bench::run(&args, &launchers(&args.common))
 }
 

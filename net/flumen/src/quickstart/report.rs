@@ -15,6 +15,8 @@ pub(crate) struct Report {
     /// Whether every consumer received every line exactly once.
     #[serde(flatten, serialize_with = "json_keys::ok")]
     pub(crate) ok: bool,
+    /// Whether the build is optimized. Otherwise the speeds are not those of the product.
+    pub(crate) optimized: bool,
     /// The name of the produced file.
     pub(crate) source: String,
     /// The number of lines in that file.
@@ -192,6 +194,13 @@ impl Report {
         }
         row("compared", &self.verdict());
         row("data", &self.data.display().to_string());
+        if !self.optimized {
+            row(
+                "build",
+                "unoptimized: these speeds are not a release build's, which is several times faster",
+            );
+            row("", "to measure that, run `cargo run --release -- quickstart`");
+        }
         text
     }
 
