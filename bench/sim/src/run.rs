@@ -14,7 +14,7 @@ use crate::sim::Shared;
 use crate::workload::{Clients, Leave};
 use flumen_io::mem::{DiskTrigger, MemMachine, MemWorld};
 use flumen_model::node::limits::JOURNAL_FILES;
-use flumen_node::simulated::check;
+use flumen_simulated_node::check;
 use incarnation::{End, Incarnation, Kill};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;

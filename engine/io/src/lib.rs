@@ -12,7 +12,6 @@ pub mod glommio_backend;
 pub mod local;
 #[cfg(test)]
 mod local_tests;
-#[cfg(any(test, feature = "simulated"))]
 pub mod mem;
 mod outlined;
 pub mod plain_backend;

@@ -1,4 +1,6 @@
 //! An example request for each API and version, with an element in every list. For tests and fuzzing.
+//!
+//! The public functions are `#[inline]`, so that their callers compile them, and a build of the binary does not.
 
 mod security;
 mod share;
@@ -28,11 +30,13 @@ fn body(message: &impl Encodable, version: i16) -> Vec<u8> {
 }
 
 /// Frames a body, including the length prefix.
+#[inline]
 pub fn frame(header: Header, body: &[u8]) -> Vec<u8> {
     crate::client::frame(header, "example", body)
 }
 
 /// The body of the example request.
+#[inline]
 pub fn example(Header { api, version, .. }: Header) -> Vec<u8> {
     match api {
         Api::Produce => body(&produce(version), version),
@@ -328,6 +332,7 @@ fn describe_topic_partitions(version: i16) -> Vec<u8> {
 }
 
 /// Two topics, the first with two partitions.
+#[inline]
 pub fn produce(version: i16) -> ProduceRequest {
     let part = |number: i32, records: &'static [u8]| {
         produce_request::PartitionProduceData::default()
@@ -344,6 +349,7 @@ pub fn produce(version: i16) -> ProduceRequest {
 }
 
 /// Two partitions of one topic, and some to remove from the session.
+#[inline]
 pub fn fetch(version: i16) -> FetchRequest {
     let part = |number: i32| {
         let part = fetch_request::FetchPartition::default()

@@ -1,5 +1,7 @@
 //! Fuzz targets, one per kind of untrusted input. Each accepts any bytes and panics only when an invariant of
 //! this crate is violated.
+//!
+//! The public functions are `#[inline]`, so that their callers compile them, and a build of the binary does not.
 
 use crate::api::{APIS, Api};
 use crate::fetch::FetchRequest;
@@ -12,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_model::Result;
 
 /// A connection's byte stream: frames, headers and bodies, as the server reads them.
+#[inline]
 pub fn kafka_frame(data: &[u8]) {
     match Frame::next(data) {
         Ok(Frame::Whole { bytes }) => {
@@ -28,6 +31,7 @@ pub fn kafka_frame(data: &[u8]) {
 }
 
 /// A request: the first two bytes pick API and version, the rest is the body.
+#[inline]
 pub fn kafka_request(data: &[u8]) {
     let [api, version, body @ ..] = data else { return };
     let row = &APIS[usize::from(*api) % APIS.len()];
@@ -39,6 +43,7 @@ pub fn kafka_request(data: &[u8]) {
 }
 
 /// Decodes any request as its handler would.
+#[inline]
 pub fn read_any(header: Header, body: &[u8]) -> Result<()> {
     let (header, body) = match crate::OldVersion::of(header.api, header.version) {
         Some(old) => old.upgrade(header, body)?,
@@ -110,6 +115,7 @@ pub fn read_any(header: Header, body: &[u8]) -> Result<()> {
 }
 
 /// Decodes a response of a mirror's source, as every request and in every version.
+#[inline]
 pub fn kafka_response(data: &[u8]) {
     use crate::source::*;
     fn all<R: SourceRequest>(data: &[u8]) -> Vec<R::Response> {

@@ -6,11 +6,9 @@
 
 pub mod api;
 pub mod client;
-#[cfg(feature = "testing")]
 #[doc(hidden)]
 pub mod examples;
 pub mod fetch;
-#[cfg(feature = "testing")]
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod leader;

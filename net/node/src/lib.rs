@@ -25,8 +25,6 @@ mod report;
 mod retention;
 mod security;
 mod shard_reporter;
-#[cfg(feature = "simulated")]
-pub mod simulated;
 mod state_file;
 
 pub use addresses::Names;

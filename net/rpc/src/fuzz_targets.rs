@@ -1,5 +1,7 @@
 //! Fuzz targets, one per kind of untrusted input. Each accepts any bytes and panics only when an invariant of
 //! this crate is violated. Also sample values of every kind, for fuzz seeds and tests.
+//!
+//! The public functions are `#[inline]`, so that their callers compile them, and a build of the binary does not.
 
 mod sample;
 
@@ -14,6 +16,7 @@ use sample::Sample;
 pub const NOW: Mono = Mono(1 << 60);
 
 /// A random request and response of each kind, with one random kind for the group coordinator.
+#[inline]
 pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
     let mut rng = Rng::new(seed);
     macro_rules! pairs {
@@ -49,6 +52,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
 }
 
 /// A request from another node.
+#[inline]
 pub fn node_request(data: &[u8]) {
     let read = |bytes: &[u8]| AnyRequest::decode(Bytes::copy_from_slice(bytes));
     let Ok((id, Ok(request))) = read(data) else { return };
@@ -60,6 +64,7 @@ pub fn node_request(data: &[u8]) {
 }
 
 /// A response from another node, to a request of whichever kind the response claims.
+#[inline]
 pub fn node_answer(data: &[u8]) {
     let read = |bytes: &[u8]| {
         let kind = bytes.get(8..10).and_then(|kind| Some(u16::from_le_bytes(kind.try_into().ok()?)));

@@ -13,7 +13,6 @@ mod codec;
 mod compaction;
 mod drive;
 mod fetch;
-#[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod handler;

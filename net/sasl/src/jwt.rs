@@ -2,7 +2,6 @@
 
 mod claims;
 mod keys;
-#[cfg(feature = "testing")]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@
 
 pub mod bearer;
 mod client;
-#[cfg(feature = "testing")]
+#[cfg(feature = "jwt")]
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod gs2;
@@ -19,7 +19,7 @@ pub mod plain;
 pub mod scram;
 
 pub use client::{ClientExchange, Credentials};
-#[cfg(feature = "testing")]
+#[cfg(feature = "jwt")]
 pub use jwt::testing::TestIssuer;
 #[cfg(feature = "jwt")]
 pub use jwt::{KeySet, OAuthVerifier, TokenError, VerifiedToken};

@@ -11,7 +11,7 @@ use flumen_io::mem::{ClusterMachine, DiskTrigger, MemBackend};
 use flumen_io::{IoBackend, Space};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result, ShardId};
 use flumen_node::NodeConfig;
-use flumen_node::backup::back_up;
+use flumen_simulated_node::back_up;
 use flumen_wire::node::{CopyCompactedRequest, CopySnapshotsRequest, HoldRecordsRequest, Snapshots};
 use flumen_wire::{Body, CopyReply, CopyRequest};
 use std::cell::RefCell;

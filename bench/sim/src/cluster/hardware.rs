@@ -199,9 +199,9 @@ async fn run_drive_command(
     let main = move |backend| async move {
         let _ = shared.set(match is_replaced {
             true => {
-                flumen_node::replace_drive(&backend, (&data, 1), false, &sim_node::limits(), |_, _| {}).await
+                flumen_simulated_node::replace_drive(&backend, (&data, 1), false, &sim_node::limits()).await
             }
-            false => flumen_node::retry_drive(&backend, (&data, 1), &sim_node::limits()).await,
+            false => flumen_simulated_node::retry_drive(&backend, (&data, 1), &sim_node::limits()).await,
         });
     };
     sim_node.machine.start(|_| vec![main]).ended().await;

@@ -15,7 +15,7 @@ use crate::rng::{self, Rng};
 use flumen_engine::tiering::api::Operation;
 use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster, MemWorld};
-use flumen_node::simulated::SimulatedStore;
+use flumen_simulated_node::SimulatedStore;
 use flumen_wire::CreateTopicRequest;
 use site::Site;
 use std::collections::{BTreeMap, BTreeSet};

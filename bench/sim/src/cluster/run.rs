@@ -29,7 +29,7 @@ use flumen_kafka::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use flumen_kafka::{Api, StrBytes, codes};
 use flumen_model::Code;
 use flumen_node::check::PartitionReport;
-use flumen_node::simulated::{check, copies, format};
+use flumen_simulated_node::{check, copies, format};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -13,11 +13,11 @@ use flumen_io::mem::{ClusterMachine, DiskTrigger, Faults, MemBackend, MemProcess
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Error, NodeId};
-use flumen_node::simulated::{mains, security};
 use flumen_node::{
     Address, ClusterConfig, CoreReport, DataPaths, Handle, KafkaConfig, KafkaListener, Listening, Names,
     NodeConfig, Observer, Secret,
 };
+use flumen_simulated_node::{mains, security};
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -226,7 +226,7 @@ fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
     let cores = usize::from(config.shards);
     let seen = Arc::new(NodeObserver::default());
     let handle = Arc::new(
-        Handle::new(cores).with_object_store(Box::new(flumen_node::simulated::StoreAccess(machine.ip()))),
+        Handle::new(cores).with_object_store(Box::new(flumen_simulated_node::StoreAccess(machine.ip()))),
     );
     let process =
         machine.start(|machine| mains(machine, cores, config.clone(), seen.clone(), handle.clone()));

@@ -14,7 +14,7 @@ use flumen_engine::tiering::api::{Operation, RestoreRequest};
 use flumen_io::IoBackend;
 use flumen_io::local::{LocalQueue, join2};
 use flumen_model::ShardId;
-use flumen_node::simulated::{SimulatedStore, StoreFault};
+use flumen_simulated_node::{SimulatedStore, StoreFault};
 use flumen_wire::node::TieringRequest;
 use serde_json::{Value, json};
 use std::cell::Cell;

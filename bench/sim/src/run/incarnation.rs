@@ -11,8 +11,8 @@ use flumen_io::mem::{DiskTrigger, Faults, MemBackend, MemMachine, MemWorld, Outc
 use flumen_io::{IoBackend, Machine};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error};
-use flumen_node::simulated::mains;
 use flumen_node::{Handle, KafkaConfig, KafkaListener, Listening, Main, NodeConfig, Observer};
+use flumen_simulated_node::mains;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;

@@ -6,6 +6,7 @@ mod dependencies;
 mod lexing;
 mod purity;
 mod root_folder;
+mod shared_build;
 #[path = "../../../../engine/io/src/skip.rs"]
 mod skip;
 mod sources;

@@ -8,7 +8,7 @@ use flumen_io::IoBackend;
 use flumen_io::mem::{DiskFaults, Faults, MemMachine, MemWorld, Rate};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Offset, RaftGroupId};
-use flumen_node::simulated::check;
+use flumen_simulated_node::check;
 use flumen_wire::*;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -258,6 +258,7 @@ fn is_gone_or_whole(world: &MemWorld, acked: bool, what: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_at_any_step_of_a_deletion_leaves_the_topic_intact_or_gone() {
     let packed = two_topics();
     let fresh = || unpacked(&packed, Path::new(DATA));

@@ -4,7 +4,8 @@ use crate::common::*;
 use flumen_io::IoBackend;
 use flumen_io::mem::{DiskTrigger, MemMachine, MemWorld};
 use flumen_model::{Code, RaftGroupId, Result};
-use flumen_node::{DataPaths, NodeConfig, expand, on_one_core, simulated};
+use flumen_node::{DataPaths, NodeConfig, on_one_core};
+use flumen_simulated_node as simulated;
 use flumen_wire::{CreateTopicRequest, MetadataRequest};
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ fn run(world: &MemWorld, list: &str, client: impl AsyncFnOnce(&MemHost) + Send +
 fn expand_on(machine: MemMachine, list: &str, shards: Option<u16>) -> Result<Vec<usize>> {
     let NodeConfig { data, limits, .. } = on(list, 0);
     let block = on_one_core(machine, move |backend| async move {
-        expand(&backend, &data, shards, &limits, |_, _| {}).await
+        simulated::expand(&backend, &data, shards, &limits).await
     })?
     .superblock;
     Ok((0..block.shards).map(|shard| block.layout.directory_of(flumen_model::ShardId(shard))).collect())
@@ -76,6 +77,7 @@ fn at_every_step(base: &MemWorld, work: impl Fn(MemMachine) -> Result<()>, check
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_expansion_leaves_the_old_node_or_the_new_one_and_can_be_repeated() {
     let base = MemWorld::new();
     fill(&base, 3);
@@ -107,6 +109,7 @@ fn an_interrupted_expansion_leaves_the_old_node_or_the_new_one_and_can_be_repeat
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_first_start_on_two_drives_is_finished_by_the_next() {
     at_every_step(
         &MemWorld::new(),

@@ -5,8 +5,8 @@ use crate::common::*;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_io::{IoBackend, Listener, Machine};
 use flumen_model::Code;
-use flumen_node::simulated::mains;
 use flumen_node::{Handle, KafkaConfig, KafkaListener, Main, NodeConfig};
+use flumen_simulated_node::mains;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use flumen_io::mem::{DiskOp, MemMachine, MemWorld};
 use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES, Limits};
 use flumen_model::{Code, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_node::check::Report;
-use flumen_node::simulated::{accept_loss, check};
+use flumen_simulated_node::{accept_loss, check};
 use flumen_wire::*;
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -17,7 +17,7 @@ use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
 use flumen_model::node::limits::Limits;
 use flumen_model::records::Records;
 use flumen_model::{Code, Error, Offset, ProducerId, RaftGroupId, UnixMillis};
-use flumen_node::simulated::check;
+use flumen_simulated_node::check;
 use flumen_wire::*;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -652,10 +652,11 @@ impl Drop for SeedReporter {
     }
 }
 
+/// The default has one seed for each layout. `.ci/slow-tests` runs more.
 #[test]
 fn acked_data_survives_kills_and_power_losses_at_any_moment() {
     let first = env("FLUMEN_SEED", 0);
-    for seed in first..first + env("FLUMEN_SEEDS", 24) {
+    for seed in first..first + env("FLUMEN_SEEDS", 4) {
         let (cores, shards) = [(1, 1), (2, 2), (1, 2), (1, 1)][seed as usize % 4];
         let style = Style { cores, shards, rounds: 8, steps: 120, large: seed % 3 * 8, polls_max: 30_000 };
         let _named = SeedReporter(seed, style);
@@ -664,6 +665,7 @@ fn acked_data_survives_kills_and_power_losses_at_any_moment() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_lost_while_the_journal_wraps_around_and_segments_come_and_go() {
     let first = env("FLUMEN_SEED", 0);
     let mut turns = 0;

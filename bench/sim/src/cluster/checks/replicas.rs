@@ -3,7 +3,7 @@
 
 use crate::oracle::Invariant;
 use flumen_model::batch::Batches;
-use flumen_node::simulated::Copy;
+use flumen_simulated_node::Copy;
 
 /// A partition that must exist on every one of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use crate::rng;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_log::SegmentInfo;
-use flumen_node::simulated::{StoredReplica, stored_replicas};
+use flumen_simulated_node::{StoredReplica, stored_replicas};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;

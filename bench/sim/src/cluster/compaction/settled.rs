@@ -11,7 +11,7 @@ use crate::oracle::compaction::{Consumer, stored_offsets};
 use crate::rng;
 use flumen_io::IoBackend;
 use flumen_model::batch::Batches;
-use flumen_node::simulated::StoredReplica;
+use flumen_simulated_node::StoredReplica;
 use std::time::Duration;
 
 /// The number of offsets and times from which a consumer starts.

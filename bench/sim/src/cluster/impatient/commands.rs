@@ -8,7 +8,7 @@ use flumen_io::mem::{ClusterMachine, Link};
 use flumen_model::cluster::AdminOperation;
 use flumen_model::node::live::MAINTENANCE;
 use flumen_model::{NodeId, Offset, ShardId};
-use flumen_node::simulated::StoreFault;
+use flumen_simulated_node::StoreFault;
 use flumen_wire::node::ChangeSettingsRequest;
 use flumen_wire::{
     DeleteTopicRequest, MetadataRequest, OrderRequest, PartitionMetadata, RecoverRequest, TrimRequest,

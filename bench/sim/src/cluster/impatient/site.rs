@@ -225,10 +225,10 @@ impl Site {
             let limits = sim_node::limits();
             let _ = shared.set(match command {
                 DriveCommand::Replace => {
-                    flumen_node::replace_drive(&backend, drive, false, &limits, |_, _| {}).await
+                    flumen_simulated_node::replace_drive(&backend, drive, false, &limits).await
                 }
-                DriveCommand::Retry => flumen_node::retry_drive(&backend, drive, &limits).await,
-                DriveCommand::Fail => flumen_node::fail_drive(&backend, drive).await,
+                DriveCommand::Retry => flumen_simulated_node::retry_drive(&backend, drive, &limits).await,
+                DriveCommand::Fail => flumen_simulated_node::fail_drive(&backend, drive).await,
             });
         };
         let process = self.machines[node].start(|_| vec![main]);

@@ -17,7 +17,7 @@ use flumen_model::security::{
     ADMIN, Acl, AclFilter, Operation, PatternType, Permission, QuotaEntity, QuotaKind, QuotaName,
     ResourceType, ScramCredential, SecurityMode, principal_of,
 };
-use flumen_node::simulated::{ADMIN_PASSWORD, credentials};
+use flumen_simulated_node::{ADMIN_PASSWORD, credentials};
 use flumen_wire::node::{
     AlterQuotaRequest, AlterUserRequest, CreateAclsRequest, DeleteAclsRequest, DeleteUserRequest, Request,
     SetSecurityModeRequest,

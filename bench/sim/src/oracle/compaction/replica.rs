@@ -3,7 +3,7 @@
 
 use super::{History, violated};
 use crate::oracle::{Invariant, Violation};
-use flumen_node::simulated::StoredReplica;
+use flumen_simulated_node::StoredReplica;
 
 /// The offsets of a replica's records from its log start offset on.
 ///

@@ -3,9 +3,9 @@
 use flumen_log::SegmentInfo;
 use flumen_model::batch::{BatchBuilder, BatchView, Compression, assign};
 use flumen_model::{Offset, RaftGroupId, UnixMillis};
-use flumen_node::simulated::StoredReplica;
 use flumen_sim::oracle::Invariant;
 use flumen_sim::oracle::compaction::{Consumer, History, Record, Retention, check_replica};
+use flumen_simulated_node::StoredReplica;
 use std::time::Duration;
 
 const SECOND: u64 = 1_000_000_000;

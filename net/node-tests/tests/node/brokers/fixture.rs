@@ -11,8 +11,8 @@ use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTop
 use flumen_kafka::messages::*;
 use flumen_model::NodeId;
 use flumen_model::node::limits::Limits;
-use flumen_node::simulated::mains;
 use flumen_node::{Address, ClusterConfig, Handle, Names, NodeConfig, Secret};
+use flumen_simulated_node::mains;
 use std::cell::RefCell;
 use std::future::Future;
 use std::net::SocketAddr;

@@ -14,8 +14,8 @@ use flumen_io::IoBackend;
 use flumen_io::mem::{DiskTrigger, Link, MemBackend};
 use flumen_log::RaftGroupState;
 use flumen_model::{Kind, Offset, RaftGroupId, Result};
-use flumen_node::backup::back_up;
 use flumen_node::check::check_directory;
+use flumen_simulated_node::back_up;
 use flumen_wire::node::{CopyCompactedReply, CopyCompactedRequest};
 use flumen_wire::{
     CommitPositionsRequest, CopyRequest, DeleteTopicRequest, MetadataRequest, Position, TrimRequest,

@@ -17,7 +17,7 @@ impl Nodes {
         self.kill(0);
         let limits = self.config(0).limits;
         let main = move |backend| async move {
-            flumen_node::expand(&backend, &paths("/data /more"), None, &limits, |_, _| {}).await.unwrap();
+            flumen_simulated_node::expand(&backend, &paths("/data /more"), None, &limits).await.unwrap();
         };
         self.machine(0).start(|_| vec![main]).ended().await;
     }

@@ -88,15 +88,14 @@ impl Nodes {
         let main = move |backend| async move {
             let drive = (&paths("/data /more"), 1);
             let _ = shared.set(match command {
-                Command::Fail => flumen_node::fail_drive(&backend, drive).await,
-                Command::Retry => flumen_node::retry_drive(&backend, drive, &limits).await,
+                Command::Fail => flumen_simulated_node::fail_drive(&backend, drive).await,
+                Command::Retry => flumen_simulated_node::retry_drive(&backend, drive, &limits).await,
                 _ => {
-                    flumen_node::replace_drive(
+                    flumen_simulated_node::replace_drive(
                         &backend,
                         drive,
                         command == Command::AcceptLoss,
                         &limits,
-                        |_, _| {},
                     )
                     .await
                 }

@@ -258,7 +258,7 @@ fn security_is_initialized_only_when_all_nodes_support_it() {
         let addresses = vec![nodes.machine(controller).address(PEERS)];
         let place =
             (there.node.unwrap(), Member { directory: there.directory, is_replacement: false, addresses });
-        let credentials = flumen_node::simulated::credentials("password");
+        let credentials = flumen_simulated_node::credentials("password");
         let init = |admin: &str| SecurityChange::Init {
             mode: SecurityMode::Observe,
             secret: [1; 32],

@@ -574,7 +574,7 @@ fn retention_passes_the_gap_of_a_forced_promotion() {
 fn a_tiered_mirror_keeps_what_its_source_and_its_only_replica_have_lost() {
     with_kafka(|sites| async move {
         let nodes = &sites.nodes;
-        let _store = flumen_node::simulated::SimulatedStore::install(&nodes.backend);
+        let _store = flumen_simulated_node::SimulatedStore::install(&nodes.backend);
         nodes.tiering(flumen_engine::tiering::api::Operation::Set("s3://simulated".into())).await.unwrap();
         sites.log(0).write(&["a"]).transact(7, "x").abort(7, 1).write(&["b"]);
         sites.create().await;

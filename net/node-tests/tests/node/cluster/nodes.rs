@@ -9,11 +9,11 @@ use flumen_io::mem::{ClusterMachine, DiskTrigger, Link, MemBackend, MemCluster, 
 use flumen_kafka::Api;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Error, NodeId, Offset};
-use flumen_node::simulated::mains;
 use flumen_node::{
     Address, ClusterConfig, CoreReport, Handle, KafkaConfig, KafkaListener, Listening, Names, NodeConfig,
     Observer, Secret,
 };
+use flumen_simulated_node::mains;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -169,7 +169,7 @@ impl Nodes {
         let seen = Arc::new(NodeEvents::default());
         let handle = Arc::new(
             Handle::new(1)
-                .with_object_store(Box::new(flumen_node::simulated::StoreAccess(self.machines[node].ip()))),
+                .with_object_store(Box::new(flumen_simulated_node::StoreAccess(self.machines[node].ip()))),
         );
         let mut config = config_of(&self.machines, node);
         change(&mut config);

@@ -19,7 +19,7 @@ use flumen_kafka::messages::{FetchResponse, ListOffsetsRequest, ListOffsetsRespo
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::records::Records;
 use flumen_model::{Offset, Result, UnixMillis};
-use flumen_node::simulated::{SimulatedStore, StoreFault};
+use flumen_simulated_node::{SimulatedStore, StoreFault};
 use flumen_wire::node::{Request, TieringRequest, decode_reply, encode_request};
 use flumen_wire::{AlterTopicRequest, DeleteTopicRequest};
 use serde_json::{Value, json};

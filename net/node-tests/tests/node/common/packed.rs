@@ -7,7 +7,8 @@ use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{Access, Buf, Durability, File, IoBackend, Machine};
 use flumen_model::ShardId;
 use flumen_model::node::limits::BLOCK_BYTES;
-use flumen_node::{NodeConfig, open_directory, shard_dir};
+use flumen_node::{NodeConfig, shard_dir};
+use flumen_simulated_node::open_directory;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
@@ -22,7 +23,7 @@ const RUN_BYTES_MAX: usize = 1 << 20;
 pub fn formatted(config: NodeConfig) -> MemWorld {
     let world = MemWorld::new();
     let main = move |backend: MemBackend| async move {
-        let found = open_directory(&backend, &config, |_, _| {}).await.unwrap();
+        let found = open_directory(&backend, &config).await.unwrap();
         for shard in (0..config.shards).map(ShardId) {
             let folder = shard_dir(&config.data, shard).join("journal");
             for path in backend.list_dir(&folder).await.unwrap() {

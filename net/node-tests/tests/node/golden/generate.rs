@@ -12,7 +12,7 @@ use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
 use flumen_model::node::limits::{JOURNAL_BYTES_MIN, Limits};
 use flumen_model::{Offset, PartitionNumber, ProducerId, RaftGroupId, UnixMillis};
-use flumen_node::simulated::accept_loss;
+use flumen_simulated_node::accept_loss;
 use flumen_wire::*;
 use std::future::Future;
 use std::path::Path;

@@ -13,6 +13,7 @@ use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, NodeId, Offset, UnixMillis};
+use flumen_simulated_node::{open_shard, start_shard};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,8 +74,8 @@ async fn open(backend: &MemBackend) -> Rc<Shard<MemBackend>> {
         topic_defaults: TopicSettings::default(),
         seed: 1,
     };
-    let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
-    shard.start(|error| panic!("the log failed: {error}"));
+    let shard = open_shard(backend.clone(), config).await.unwrap();
+    start_shard(&shard, Rc::new(|error| panic!("the log failed: {error}")));
     shard
 }
 

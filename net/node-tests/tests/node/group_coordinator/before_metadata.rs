@@ -2,12 +2,14 @@
 
 use super::common::*;
 use bytes::BytesMut;
-use flumen_engine::{Acks, Shard, ShardConfig};
+use flumen_engine::{Acks, ShardConfig};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemMachine;
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{NodeId, Offset, UnixMillis};
+use flumen_simulated_node::{open_shard, start_shard};
+use std::rc::Rc;
 use std::time::Duration;
 
 #[test]
@@ -36,8 +38,8 @@ fn old_records_are_kept_until_the_shard_knows_their_topics_retention() {
             topic_defaults: TopicSettings::default(),
             seed: 1,
         };
-        let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
-        shard.start(|error| panic!("the log failed: {error}"));
+        let shard = open_shard(backend.clone(), config).await.unwrap();
+        start_shard(&shard, Rc::new(|error| panic!("the log failed: {error}")));
         backend.sleep(Duration::from_secs(60)).await;
         let partitions = shard.partitions();
         let kept: Vec<_> = partitions.iter().map(|of| (of.log_start(), of.high_watermark())).collect();

@@ -12,6 +12,7 @@ use flumen_log::{ShardLogSpec, journal};
 use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{NodeId, Offset, PartitionNumber, Result, ShardId, TopicId};
+use flumen_simulated_node::{follow_metadata, open_shard, start_shard};
 use std::path::PathBuf;
 use std::rc::Rc;
 use uuid::Uuid;
@@ -70,18 +71,21 @@ pub async fn start_with(backend: &MemBackend, limits: Limits) -> [Rc<Shard<MemBa
             topic_defaults: TopicSettings::default(),
             seed: 1,
         };
-        let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
+        let shard = open_shard(backend.clone(), config).await.unwrap();
         let offsets_retention_ms = shard.limits().group_retention_ms;
         shard.time().set_retention_policy(RetentionPolicy {
             offsets_retention_ms,
             time: ClusterTime::Local,
             ..Default::default()
         });
-        shard.start(|error| panic!("the log failed: {error}"));
+        start_shard(&shard, Rc::new(|error| panic!("the log failed: {error}")));
         let inbox = LocalQueue::unbounded();
         let say = reports.clone();
-        let follower =
-            shard.clone().run_metadata_follower(inbox.clone(), move |report| say.try_push(report).unwrap());
+        let follower = follow_metadata(
+            shard.clone(),
+            inbox.clone(),
+            Rc::new(move |report| say.try_push(report).unwrap()),
+        );
         drop(backend.spawn(follower));
         inboxes.push(inbox);
         shards.push(shard);

@@ -2,7 +2,7 @@
 
 use crate::replicas::cluster::NODES;
 use crate::replicas::network::Network;
-use flumen_engine::{Shard, ShardConfig};
+use flumen_engine::ShardConfig;
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster, MemProcess};
@@ -11,6 +11,7 @@ use flumen_log::{ShardLogSpec, journal};
 use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{NodeId, ShardId};
+use flumen_simulated_node::{follow_metadata, open_shard, start_shard};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -71,19 +72,14 @@ async fn run(backend: MemBackend, number: usize, network: Rc<Network>, seed: u64
         topic_defaults: TopicSettings::default(),
         seed,
     };
-    let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
+    let shard = open_shard(backend.clone(), config).await.unwrap();
     let observer = network.clone();
-    shard.start(move |error| observer.report_failure(number, error));
+    start_shard(&shard, Rc::new(move |error| observer.report_failure(number, error)));
     let inbox = LocalQueue::unbounded();
     let this = shard.clone();
     shard.controller().unwrap().connect(vec![inbox.clone()]);
-    drop(
-        backend.spawn(
-            shard
-                .clone()
-                .run_metadata_follower(inbox, move |report| this.controller().unwrap().handle_report(report)),
-        ),
-    );
+    let report = move |report| this.controller().unwrap().handle_report(report);
+    drop(backend.spawn(follow_metadata(shard.clone(), inbox, Rc::new(report))));
     shard.publish_metadata();
     network.join(number, &shard);
     std::future::pending::<()>().await;

@@ -13,6 +13,7 @@ use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, NodeId, RaftGroupId, ShardId};
 use flumen_rpc::{ChannelEnds, CoreChannels, LeaderEpochs, Router, create_channels};
 use flumen_service::ShardService;
+use flumen_simulated_node::{follow_metadata, open_shard, start_shard};
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -74,12 +75,12 @@ impl Node {
             topic_defaults: TopicSettings::default(),
             seed: 1,
         };
-        let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
-        shard.start(|error| panic!("the log failed: {error}"));
+        let shard = open_shard(backend.clone(), config).await.unwrap();
+        start_shard(&shard, Rc::new(|error| panic!("the log failed: {error}")));
         let inbox = LocalQueue::unbounded();
         let say = channels.clone();
         let report = move |report| say.send(0, CoreMessage::Report(report));
-        drop(backend.spawn(shard.clone().run_metadata_follower(inbox.clone(), report)));
+        drop(backend.spawn(follow_metadata(shard.clone(), inbox.clone(), Rc::new(report))));
         let controller = (core == 0).then(|| ControllerService::new(shard.clone(), &router));
         router.open(ShardService::start(shard.clone(), &router, controller, None));
         Node { backend, router, channels, shard, inbox, cores }

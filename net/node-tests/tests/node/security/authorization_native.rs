@@ -12,7 +12,7 @@ use flumen_model::security::Operation::*;
 use flumen_model::security::ResourceType::{Cluster, Group, Topic};
 use flumen_model::security::{AclFilter, SecurityMode};
 use flumen_model::{Code, Offset, RaftGroupId, Result};
-use flumen_node::simulated::credentials;
+use flumen_simulated_node::credentials;
 use flumen_wire::node::{
     AlterUserRequest, DeleteUserRequest, ListAclsRequest, SecurityStatusRequest, SetSecurityModeRequest,
 };

@@ -4,7 +4,7 @@
 use super::*;
 use crate::common::position_of;
 use flumen_io::mem::MemMachine;
-use flumen_node::simulated::accept_loss;
+use flumen_simulated_node::accept_loss;
 
 async fn trim(backend: &MemHost, (raft_group, shard): (RaftGroupId, u16), before: u64) {
     NativeClient::connect(backend, shard)

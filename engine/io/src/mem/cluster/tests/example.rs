@@ -1,6 +1,6 @@
 //! A template for multi-machine tests: a node on each of three machines, clients outside them, seeded faults,
 //! a durability check at each ack, and a time limit for recovery after the faults. The node here is a tiny
-//! server; for a real one, pass `flumen_node::simulated::mains` to `start`.
+//! server; for a real one, pass `flumen_simulated_node::mains` to `start`.
 
 use super::{BLOCK, PORT, ms, open, receive, start, three, write};
 use crate::local::timeout;

@@ -9,8 +9,9 @@ use flumen_engine::{CompactedChunk, Records};
 use flumen_io::mem::{DiskTrigger, MemBackend};
 use flumen_io::{IoBackend, Space};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
-use flumen_node::backup::{BackupOutcome, back_up};
+use flumen_node::backup::BackupOutcome;
 use flumen_node::check::check_directory;
+use flumen_simulated_node::back_up;
 use flumen_wire::node::HoldRecordsRequest;
 use flumen_wire::{DeleteTopicRequest, MetadataRequest, TrimRequest};
 use std::cell::Cell;
@@ -160,7 +161,7 @@ fn a_power_loss_at_any_write_leaves_the_previous_run_or_the_new_one() {
             if changes % 8 == 0 {
                 let config = nodes.config(SPARE);
                 let restore = move |backend: MemBackend| async move {
-                    flumen_node::open_directory(&backend, &config, |_, _| {}).await.unwrap();
+                    flumen_simulated_node::open_directory(&backend, &config).await.unwrap();
                 };
                 spare.start(|_| vec![restore]).ended().await;
                 assert_eq!(contents(&nodes).await, found, "change {changes}");

@@ -10,7 +10,7 @@ use flumen_engine::{CompactedChunk, Records};
 use flumen_io::IoBackend;
 use flumen_io::mem::{DiskTrigger, MemBackend};
 use flumen_model::{Code, Offset, RaftGroupId, Result};
-use flumen_node::backup::back_up;
+use flumen_simulated_node::back_up;
 use flumen_wire::{AlterTopicRequest, CopyRequest, MetadataRequest, TrimRequest};
 use std::cell::RefCell;
 use std::collections::BTreeSet;

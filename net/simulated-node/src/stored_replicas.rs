@@ -1,110 +1,15 @@
-//! The node's entry points for the simulated machine, compiled once. Tests and the simulator call these
-//! instead of the generic functions, which each binary would otherwise spend minutes instantiating. They add
-//! no behaviour.
+//! The records in a stopped node's directory, for comparison with other nodes and with an oracle.
 
-mod store;
-
-pub use store::{SimulatedStore, StoreAccess, StoreFault};
-
-use crate::DataPaths;
-use crate::check::Report;
-use crate::directory::{on_one_core, shard_spec};
-use crate::{Handle, Main, NodeConfig, Observer, Secret, SecurityConfig};
-use flumen_access::{LoginConfig, NodeSecurity};
-use flumen_engine::inspect;
+use crate::inspect;
 use flumen_engine::metadata::MetadataView;
-use flumen_io::Machine;
 use flumen_io::mem::{MemBackend, MemMachine};
 use flumen_log::segment::ReadBudget;
 use flumen_log::superblock::Superblock;
 use flumen_log::{RaftGroupLog, SegmentInfo};
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::Limits;
-use flumen_model::security::{ScramCredential, ScramMechanism};
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
-
-use std::sync::{Arc, LazyLock};
-
-/// The admin's password on nodes with [`security`].
-pub const ADMIN_PASSWORD: &str = "password of admin";
-
-/// Security without TLS, whose random keys would make runs irreproducible; plain links count as TLS instead.
-/// Each start of a node needs its own.
-///
-/// # Panics
-/// Never: the peer secret is long enough.
-pub fn security(login: LoginConfig) -> SecurityConfig {
-    static ADMIN_CREDENTIALS: LazyLock<Vec<ScramCredential>> = LazyLock::new(|| credentials(ADMIN_PASSWORD));
-    SecurityConfig {
-        node: Arc::new(NodeSecurity::new(None, login)),
-        peer_secrets: crate::PeerSecrets::new(
-            Secret::from_file(b"the secret inside TLS").expect("it is long enough"),
-        ),
-        admin_credentials: ADMIN_CREDENTIALS.clone(),
-        initial_secret: [7; 32],
-    }
-}
-
-/// The verifiers of a password for all SCRAM mechanisms, with a fixed salt.
-pub fn credentials(password: &str) -> Vec<ScramCredential> {
-    let iterations = *ScramCredential::ITERATIONS.start();
-    let derive = |mechanism: &ScramMechanism| {
-        flumen_sasl::credential_from_password(
-            *mechanism,
-            password.as_bytes(),
-            b"a simulated salt",
-            iterations,
-        )
-    };
-    ScramMechanism::ALL.iter().map(derive).collect()
-}
-
-/// [`crate::mains`].
-#[inline(never)]
-pub fn mains(
-    machine: &mut MemMachine,
-    cores: usize,
-    config: NodeConfig,
-    observer: Arc<dyn Observer>,
-    handle: Arc<Handle>,
-) -> Vec<Main<<MemMachine as Machine>::Backend>> {
-    crate::mains(machine, cores, config, observer, handle)
-}
-
-/// [`crate::check::check`].
-///
-/// # Errors
-/// See that function.
-#[inline(never)]
-pub fn check(machine: MemMachine, data: DataPaths, limits: Limits) -> Result<Report> {
-    crate::check::check(machine, data, limits)
-}
-
-/// [`crate::repair::accept_loss`].
-///
-/// # Errors
-/// See that function.
-#[inline(never)]
-pub fn accept_loss(
-    machine: MemMachine,
-    data: DataPaths,
-    limits: Limits,
-    topic: String,
-    partition: PartitionNumber,
-) -> Result<Vec<(Offset, Offset)>> {
-    crate::repair::accept_loss(machine, data, limits, topic, partition).map(|outcome| outcome.lost)
-}
-
-/// Formats a data directory.
-///
-/// # Errors
-/// See [`crate::open_directory`].
-#[inline(never)]
-pub fn format(machine: MemMachine, config: NodeConfig) -> Result<()> {
-    on_one_core(machine, |backend| async move {
-        crate::open_directory(&backend, &config, |_, _| {}).await.map(drop)
-    })
-}
+use flumen_node::{DataPaths, on_one_core, shard_spec};
 
 /// The contents of one replica in a stopped node's directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
