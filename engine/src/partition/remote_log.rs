@@ -106,6 +106,11 @@ impl<B: IoBackend> RemoteLog<'_, B> {
         Ok(self.0.propose_command(command.encode())?.0)
     }
 
+    /// Whether Raft has committed an entry, which this replica may not have applied yet.
+    pub(crate) fn is_committed(&self, index: Index) -> bool {
+        self.0.driver.borrow().as_ref().is_some_and(|driver| driver.commit() >= index)
+    }
+
     /// Proposes what makes the log reach `end`, the end of the adopted records.
     pub(crate) fn extend_to(&self, term: Term, end: Offset, time: UnixMillis) -> Result<()> {
         self.check_leads(term)?;

@@ -14,6 +14,7 @@ use super::object_builder::ObjectBuilder;
 use super::{Context, StoreClient};
 use crate::Partition;
 use crate::metadata::Topic;
+use crate::partition_name::log_partition;
 use crate::tiered::{
     Document, Extent, Manifest, ManifestSummary, ObjectName, Stamp, TierCommand, TieredState,
 };
@@ -303,6 +304,13 @@ impl<'a, B: IoBackend> Publication<'a, B> {
         shard.mark_dirty(&**self.partition);
         shard.flush();
         while self.partition.log.state().start.index < index && remote.check_leads(self.term).is_ok() {
+            if remote.is_committed(index) {
+                log_partition!(
+                    debug,
+                    self.partition.name(),
+                    "a tiering command is committed ahead of the leader's disk"
+                );
+            }
             let _ = timeout(&shard.backend, Duration::from_millis(100), shard.wait_for_progress()).await;
         }
         remote.check_leads(self.term)

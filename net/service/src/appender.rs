@@ -94,10 +94,14 @@ impl<B: IoBackend> Appender<B> {
         // A missing or inactive replica counts as knowing the producer, so that the shard rejects the batch
         // with its own error.
         let is_known = |producer| {
-            shard
-                .partition(raft_group)
-                .ok()
-                .is_none_or(|one| !one.is_serving() || one.knows_producer(producer))
+            let Ok(replica) = shard.partition(raft_group) else {
+                tracing::debug!(
+                    group = raft_group.0,
+                    "a batch follows a rejected one on a shard without the replica"
+                );
+                return true;
+            };
+            !replica.is_serving() || replica.knows_producer(producer)
         };
         let in_order = sequence.map_or(Ok(()), |sequence| {
             self.gaps

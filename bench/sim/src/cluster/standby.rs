@@ -368,6 +368,7 @@ impl Standby {
         let is_compacted = has(Feature::Compaction) && topic != TOPICS[0];
         let was_removable = |offset, record: &Seen, time| match &self.transactional {
             Some(queue) if topic == transactions::TOPIC => {
+                self.context.count("standby: removed jobs of the queue with transactions", 1);
                 queue.was_removable(*partition as u32, offset, record.is_aborted, time)
             }
             _ => self.queue.as_ref().is_some_and(|queue| queue.was_removable(topic, offset, time)),

@@ -1,5 +1,6 @@
 //! Counts the node's log lines by message: how often recovery took each of its paths, and how often
-//! retention, deletion and the free space monitor acted.
+//! retention, deletion and the free space monitor acted. Debug lines show that a seed has reached a rare
+//! situation.
 
 use super::Stats;
 use flumen_log::recovery_paths::TARGET as RECOVERY_PATHS_TARGET;
@@ -27,7 +28,7 @@ struct Counter;
 impl Subscriber for Counter {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.is_event()
-            && (*metadata.level() <= Level::INFO || metadata.target() == RECOVERY_PATHS_TARGET)
+            && (*metadata.level() <= Level::DEBUG || metadata.target() == RECOVERY_PATHS_TARGET)
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
@@ -49,6 +50,9 @@ impl Subscriber for Counter {
             let mut counts = counts.borrow_mut();
             if event.metadata().target() == RECOVERY_PATHS_TARGET {
                 return counts.count(&format!("recovery path: {}", line.message), 1);
+            }
+            if *event.metadata().level() == Level::DEBUG {
+                return counts.count(&format!("debug: {}", line.message), 1);
             }
             counts.count(&format!("log: {}", line.message), 1);
             for found in line.found {

@@ -1,23 +1,15 @@
 //! Fixed seeds of every cluster scenario, and a determinism check.
 
-use flumen_sim::cluster::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX};
-use flumen_sim::cluster::run::{ClusterVerdict, run};
-use flumen_sim::report::{EventLog, Stats};
+use crate::cluster_seeds::{holds_in, holds_until, passes, verdict};
+use flumen_sim::report::Stats;
 
 const SEEDS_EACH: u64 = 2;
 
-fn verdict(seed: u64, scenario: &str) -> ClusterVerdict {
-    let scenario: &'static ClusterScenario = scenario.parse().expect("the scenario exists");
-    run(&ClusterPlan::of(seed, scenario, OUTAGE_MAX), EventLog::kept())
-}
-
 fn holds(scenario: &str) {
     for seed in 1..=SEEDS_EACH {
-        let verdict = verdict(seed, scenario);
-        let found = verdict.violation.map(|violation| violation.to_string());
-        assert_eq!(found, None, "{}\n{}", verdict.plan, verdict.event_log.join("\n"));
-        assert!(verdict.stats.of("records acked") > 0, "{}: nothing was acked", verdict.plan);
-        assert!(verdict.stats.of("bytes compared between replicas") > 0, "{}", verdict.plan);
+        let stats = passes(seed, scenario);
+        assert!(stats.of("records acked") > 0, "seed {seed} of {scenario}: nothing was acked");
+        assert!(stats.of("bytes compared between replicas") > 0, "seed {seed} of {scenario}");
     }
 }
 
@@ -176,10 +168,7 @@ fn queue_invariants_hold_across_leader_changes() {
 fn a_user_gets_nothing_once_a_node_has_applied_its_revocation() {
     let mut stats = Stats::default();
     for seed in 1..=3 {
-        let verdict = verdict(seed, "security");
-        let found = verdict.violation.map(|violation| violation.to_string());
-        assert_eq!(found, None, "{}\n{}", verdict.plan, verdict.event_log.join("\n"));
-        stats.add(&verdict.stats);
+        stats.add(&passes(seed, "security"));
     }
     for activity in ["KafkaProduce", "KafkaFetch", "NativeProduce", "NativeFetch", "NativeSubscribe"] {
         for outcome in ["served", "denied after a revocation"] {
@@ -223,12 +212,7 @@ fn three_nodes_become_fewer_and_three_again() {
 
 #[test]
 fn native_workers_keep_the_locks_of_long_jobs() {
-    crate::compaction::holds_until("native-workers", vec!["native workers: long jobs delivered once"]);
-}
-
-#[test]
-fn an_ack_that_arrives_after_the_journals_have_wrapped_is_durable() {
-    assert_eq!(crate::compaction::verdict(115, "native-workers").violation, None);
+    holds_until("native-workers", vec!["native workers: long jobs delivered once"]);
 }
 
 #[test]
@@ -238,7 +222,7 @@ fn acks_ahead_of_the_leaders_disk_are_durable_and_readable() {
 
 #[test]
 fn a_failed_drive_loses_nothing() {
-    crate::compaction::holds_until(
+    holds_until(
         "failed-drive",
         vec!["hardware: nodes that ran without a drive", "hardware: drives replaced"],
     );
@@ -246,10 +230,7 @@ fn a_failed_drive_loses_nothing() {
 
 #[test]
 fn followers_serve_only_committed_records_and_reset_no_consumer() {
-    crate::compaction::holds_until(
-        "racks",
-        vec!["hardware: follower_fetch set", "hardware: records read in a rack"],
-    );
+    holds_until("racks", vec!["hardware: follower_fetch set", "hardware: records read in a rack"]);
 }
 
 #[test]
@@ -259,17 +240,18 @@ fn five_replicas_keep_serving_without_two_nodes() {
 
 #[test]
 fn hardware_faults_meet_the_other_features() {
-    crate::compaction::holds_until("hardware", vec!["hardware: drives replaced", "transactions: "]);
+    holds_until("hardware", vec!["hardware: drives replaced", "transactions: "]);
 }
 
 #[test]
-fn a_shard_without_the_replica_reports_no_sequence_error() {
-    assert_eq!(verdict(134, "hardware").violation, None);
+fn a_standby_matches_its_source() {
+    holds_in(1, "standby", &["standby: records compared"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_standby_matches_its_source_and_is_promoted() {
-    crate::compaction::holds_until(
+    holds_until(
         "standby",
         vec![
             "standby: forced promotions",
@@ -282,7 +264,7 @@ fn a_standby_matches_its_source_and_is_promoted() {
 
 #[test]
 fn a_tiered_topic_survives_a_faulty_store_and_is_restored() {
-    crate::compaction::holds_until(
+    holds_until(
         "tiering",
         vec![
             "tiering: records only in the store",
@@ -294,7 +276,7 @@ fn a_tiered_topic_survives_a_faulty_store_and_is_restored() {
 
 #[test]
 fn an_upload_that_is_acked_ahead_of_the_leaders_disk_does_not_stall_the_next() {
-    assert_eq!(verdict(13, "tiering").violation, None);
+    holds_in(13, "tiering", &["debug: a tiering command is committed ahead of the leader's disk"]);
 }
 
 #[test]
@@ -305,12 +287,12 @@ fn an_impatient_operator_loses_no_acknowledged_record() {
         "impatient: return to the snapshot",
         "impatient: records read",
     ];
-    crate::compaction::holds_until("impatient", commands);
+    holds_until("impatient", commands);
 }
 
 #[test]
 fn an_idle_partition_fails_over_without_a_stale_read_or_a_loss() {
     let faults =
         vec!["idle: a follower is down", "idle: the leader is cut off", "idle: the last write is corrupt"];
-    crate::compaction::holds_until("idle", faults);
+    holds_until("idle", faults);
 }

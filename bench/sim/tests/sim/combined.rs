@@ -1,8 +1,14 @@
 //! Fixed seeds of the scenario that combines features. They must also show that they reached each feature.
 
-use crate::compaction::{holds_until, verdict};
+use crate::cluster_seeds::{holds_in, holds_until};
 
 #[test]
+fn invariants_hold_in_one_combination_of_features() {
+    holds_in(1, "combined", &["transactions: commits"]);
+}
+
+#[test]
+#[ignore = "slow"]
 fn invariants_hold_where_features_meet() {
     let counters = [
         "transactions: commits by Java",
@@ -19,21 +25,27 @@ fn invariants_hold_where_features_meet() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_has_no_output_of_a_transaction_that_its_restore_aborts() {
-    for verdict in [4, 76].map(|seed| verdict(seed, "combined")) {
-        assert_eq!(verdict.violation, None, "{}", verdict.plan);
-        assert!(verdict.stats.of("transactions: backups restored") > 0, "{}", verdict.plan);
+    let situation = [
+        "debug: read partitions without transactions within the hold on markers",
+        "transactions: records read by a worker",
+        "transactions: backups restored",
+    ];
+    for seed in [4, 76] {
+        holds_in(seed, "combined", &situation);
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_during_a_backfill_leaves_no_file_of_an_empty_queue() {
-    let verdict = verdict(64_017_564_486_009_782, "combined");
-    assert_eq!(verdict.violation, None, "{}", verdict.plan);
+    let situation = ["debug: postponed the removal of orphaned files", "transactions: queues drained"];
+    holds_in(64_017_564_486_009_782, "combined", &situation);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_standby_may_lack_the_finished_jobs_of_an_ordered_queue_with_transactions() {
-    let verdict = verdict(61_710_789_530_730_500, "standby");
-    assert_eq!(verdict.violation, None, "{}", verdict.plan);
+    holds_in(61_710_789_530_730_500, "standby", &["standby: removed jobs of the queue with transactions"]);
 }

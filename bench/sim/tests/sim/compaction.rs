@@ -1,10 +1,7 @@
 //! Fixed seeds of the scenarios with a compacted topic. Each must also show that it reached what it tests.
 
-use flumen_sim::cluster::plan::{ClusterPlan, OUTAGE_MAX};
-use flumen_sim::cluster::run::{ClusterVerdict, run};
-use flumen_sim::report::{EventLog, Stats};
+use crate::cluster_seeds::{holds_until, verdict};
 
-const SEEDS_MAX: u64 = 10;
 /// The beginnings of counter names.
 const COMMON: [&str; 4] = [
     "log: compaction pass finished",
@@ -16,27 +13,8 @@ const TOMBSTONES_REMOVED: &str = "compaction: tombstones removed";
 const CRASH_BEFORE_SWAP: &str = "compaction: crashes before a swap was durable";
 const CRASH_BEFORE_DELETION: &str = "compaction: crashes before replaced files were deleted";
 
-pub(super) fn verdict(seed: u64, scenario: &str) -> ClusterVerdict {
-    run(&ClusterPlan::of(seed, scenario.parse().expect("the scenario exists"), OUTAGE_MAX), EventLog::kept())
-}
-
 fn holds(scenario: &str, counters: &[&str]) {
     holds_until(scenario, [counters, &COMMON].concat());
-}
-
-/// Runs seeds until all of these counters have risen.
-pub(super) fn holds_until(scenario: &str, mut missing: Vec<&str>) {
-    let mut stats = Stats::default();
-    for seed in 1..=SEEDS_MAX {
-        let verdict = verdict(seed, scenario);
-        assert_eq!(verdict.violation, None, "{}\n{}", verdict.plan, verdict.event_log.join("\n"));
-        stats.add(&verdict.stats);
-        missing.retain(|counter| stats.with_prefix(counter).next().is_none());
-        if missing.is_empty() {
-            return;
-        }
-    }
-    panic!("{SEEDS_MAX} seeds of {scenario} did not reach {missing:?}\n{stats}");
 }
 
 #[test]

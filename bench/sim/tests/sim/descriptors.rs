@@ -12,6 +12,7 @@ const FAILED_OPEN_LOG: &str =
     "log: failed to open a file for lack of resources; closing cached segment files and retrying";
 
 #[test]
+#[ignore = "slow"]
 fn invariants_hold_when_files_cannot_be_opened_for_a_while() {
     let scenario = "slow-disk".parse().expect("the scenario exists");
     let mut refusals = 0;

@@ -3,9 +3,11 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod cluster_seeds;
 mod combined;
 mod compaction;
 mod descriptors;
+mod injected_bugs;
 mod oracle;
 mod sequenced;
 mod single_node;

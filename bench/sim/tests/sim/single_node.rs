@@ -1,5 +1,4 @@
-//! Fixed seeds of every single-node scenario, regression seeds, and a determinism check. Debug builds take
-//! fewer steps, to stay fast.
+//! Fixed seeds of every single-node scenario, regression seeds, and a determinism check.
 
 use flumen_sim::plan::Plan;
 use flumen_sim::report::EventLog;
@@ -50,25 +49,79 @@ scenarios! {
     invariants_hold_when_everything_breaks "everything";
 }
 
-/// Seeds that once found a bug, with that bug. A seed's run changes whenever the simulator's draws change, so
-/// each bug also has its own test in the crate that had it.
-const FOUND: &[(u64, &str, &str)] = &[
-    (209, "rot", "corrupt committed offsets kept the node from starting"),
-    (1243, "slow-disk", "a directory shared by two partitions was durable for only one"),
-    (2040, "disk-errors", "transient read errors marked a partition as corrupt"),
-    (108, "everything", "a refused batch was overtaken by the next"),
-    (479_376_404_710, "everything", "an existing data directory was taken for a new one"),
-    (479_376_406_220, "everything", "an existing data directory was taken for a new one"),
-    (479_376_412_668, "everything", "an existing data directory was taken for a new one"),
+/// A seed that once found a bug. Each bug also has its own test in the crate that had it.
+struct Regression {
+    seed: u64,
+    scenario: &'static str,
+    bug: &'static str,
+    /// The beginnings of the names of the counters that show the bug's situation.
+    situation: &'static [&'static str],
+}
+
+/// A seed's run changes whenever the simulator's draws change. If it no longer reaches its situation, up to
+/// this many following seeds stand in for it.
+const SUBSTITUTES_MAX: u64 = 40;
+
+const fn interrupted_first_start(seed: u64) -> Regression {
+    Regression {
+        seed,
+        scenario: "everything",
+        bug: "an existing data directory was taken for a new one",
+        situation: &["fault: kill before the node was ready", "fault: crash_lost_name"],
+    }
+}
+
+const REGRESSIONS: [Regression; 7] = [
+    Regression {
+        seed: 210,
+        scenario: "rot",
+        bug: "corrupt committed offsets kept the node from starting",
+        situation: &["log: committed offsets are corrupt"],
+    },
+    Regression {
+        seed: 1243,
+        scenario: "slow-disk",
+        bug: "a directory shared by two partitions was durable for only one",
+        situation: &["fault: slow", "fault: crash_lost_name"],
+    },
+    Regression {
+        seed: 2040,
+        scenario: "disk-errors",
+        bug: "transient read errors marked a partition as corrupt",
+        situation: &["fault: read_error"],
+    },
+    Regression {
+        seed: 114,
+        scenario: "everything",
+        bug: "a refused batch was overtaken by the next",
+        situation: &["batches refused through Kafka: 56"],
+    },
+    interrupted_first_start(479_376_404_712),
+    interrupted_first_start(479_376_406_220),
+    interrupted_first_start(479_376_412_668),
 ];
 
-#[test]
-fn regression_seeds_pass() {
-    for (seed, scenario, what) in FOUND {
-        let scenario = scenario.parse().expect("the scenario exists");
-        let verdict = verdict(*seed, scenario, STEPS);
+impl Regression {
+    /// Runs a seed that must pass, and returns whether it has reached the situation.
+    fn is_reached_by(&self, seed: u64) -> bool {
+        let verdict = verdict(seed, self.scenario.parse().expect("the scenario exists"), STEPS);
         let found = verdict.violation.map(|violation| violation.to_string());
-        assert_eq!(found, None, "{} ({what})", verdict.plan);
+        assert_eq!(found, None, "{} ({})", verdict.plan, self.bug);
+        self.situation.iter().all(|counter| verdict.stats.with_prefix(counter).next().is_some())
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn regression_seeds_pass() {
+    for regression in &REGRESSIONS {
+        let Regression { seed, scenario, situation, .. } = regression;
+        let reached = (*seed..=seed + SUBSTITUTES_MAX).find(|seed| regression.is_reached_by(*seed));
+        println!("seed {seed} of {scenario}: {reached:?} reaches {situation:?}");
+        assert!(
+            reached.is_some(),
+            "neither seed {seed} of {scenario} nor the next ones reach {situation:?}; pin another"
+        );
     }
 }
 

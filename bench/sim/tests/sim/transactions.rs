@@ -1,6 +1,6 @@
 //! Fixed seeds of the scenarios with transactions. Each must also show that it reached what it tests.
 
-use crate::compaction::{holds_until, verdict};
+use crate::cluster_seeds::{holds_until, verdict};
 
 const COMMON: [&str; 6] = [
     "transactions: commits by Java",

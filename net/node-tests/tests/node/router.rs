@@ -4,13 +4,14 @@
 mod node;
 mod other_nodes;
 
+use crate::common::log;
 use bytes::BytesMut;
 use flumen_engine::Acks;
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_io::mem::{CoreFaults, Faults, MemWorld, Rate};
-use flumen_model::batch::{BatchBuilder, Compression};
-use flumen_model::{Code, Offset, RaftGroupId, Result, ShardId, UnixMillis};
+use flumen_model::batch::{BatchBuilder, Compression, Sequence};
+use flumen_model::{Code, Offset, ProducerId, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_rpc::{
     Append, CONTROLLER, CreateTopic, FetchBounds, FetchPart, FetchSource, FetchedPart, LeaderEpochs,
     OffsetsByTime,
@@ -248,4 +249,26 @@ fn a_stale_leader_epoch_is_fenced_and_a_future_one_is_unknown() {
             assert_eq!(numbers, [None, None, Some(74), Some(75)]);
         }
     });
+}
+
+#[test]
+fn a_shard_without_the_replica_reports_no_sequence_error() {
+    log::capture();
+    run((0, 2, PROMPT), &MemWorld::new(), |node| async move {
+        let homes = create(&node, 2).await;
+        let (other_shard, raft_group) = (homes[1].0, homes[0].1);
+        let mut codes = Vec::new();
+        for base_sequence in [0, 1] {
+            let mut builder = BatchBuilder::new(1 << 20, Compression::None).unwrap();
+            builder.set_sequence(Sequence { producer_id: ProducerId(7), producer_epoch: 0, base_sequence });
+            builder.append(UnixMillis(1_000), None, Some(b"value"), &[]).unwrap();
+            let batches = vec![(raft_group, BytesMut::from(&builder.finish()[..]))];
+            let done =
+                node.router.call(other_shard, Append { batches, acks: Acks::Quorum, received: None }).await;
+            codes.push(done.unwrap().results.remove(0).unwrap_err().code);
+        }
+        assert_eq!(codes, [Code::WrongShard; 2]);
+    });
+    let situation = "a batch follows a rejected one on a shard without the replica";
+    assert!(log::take().iter().any(|line| line.get("message") == situation));
 }

@@ -180,6 +180,12 @@ async fn read_held(
                 read_held_one_by_one(backend, source, &all).await?
             }
             snapshots => {
+                if !plain.is_empty() {
+                    tracing::debug!(
+                        count = plain.len(),
+                        "read partitions without transactions within the hold on markers"
+                    );
+                }
                 all.extend(plain);
                 snapshots?
             }

@@ -168,3 +168,54 @@ fn name_of(head: &[u8]) -> Option<BatchName> {
     let producer = i64::from_be_bytes(head[43..51].try_into().ok()?);
     (producer >= 0).then_some((producer, i32::from_be_bytes(head[53..57].try_into().ok()?)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flumen_io::mem::MemMachine;
+    use flumen_io::{Access, Buf, Durability, File, IoBackend};
+    use flumen_model::batch::{BatchBuilder, Compression, Sequence};
+    use flumen_model::{ProducerId, UnixMillis};
+
+    const NAME: BatchName = (7, 3);
+
+    /// A disk on which only a segment has the batch, as after the journal has wrapped around.
+    fn disk_with_segment(durability: Durability) -> MemWorld {
+        let mut builder = BatchBuilder::new(1 << 20, Compression::None).unwrap();
+        builder.set_sequence(Sequence {
+            producer_id: ProducerId(NAME.0),
+            producer_epoch: 0,
+            base_sequence: NAME.1,
+        });
+        builder.append(UnixMillis(1), None, Some(b"value"), &[]).unwrap();
+        let batch = builder.finish();
+
+        let world = MemWorld::new();
+        let written =
+            flumen_node::on_one_core(MemMachine::new(world.clone(), 0), move |backend| async move {
+                let mut block = backend.buf(BLOCK_BYTES);
+                block.bytes_mut()[..batch.len()].copy_from_slice(&batch);
+                let file = backend.open(Path::new("/0.log"), Access::DURABLE).await.unwrap();
+                backend.sync_dir(Path::new("/")).await.unwrap();
+                file.write_at(block, 0, durability).await.0.unwrap();
+                Ok(())
+            });
+        written.unwrap();
+        world
+    }
+
+    #[test]
+    fn an_ack_that_arrives_after_the_journals_have_wrapped_is_durable() {
+        let world = disk_with_segment(Durability::Durable);
+        let mut disks = Disks::default();
+        disks.search(0, &world);
+        assert!(!disks.has(0, &world, NAME), "no journal has the batch");
+        assert!(Disks::has_in_segment(&world, NAME));
+        assert!(!Disks::has_in_segment(&world, (NAME.0, NAME.1 + 1)));
+    }
+
+    #[test]
+    fn a_segment_that_was_not_synced_does_not_count() {
+        assert!(!Disks::has_in_segment(&disk_with_segment(Durability::Volatile), NAME));
+    }
+}

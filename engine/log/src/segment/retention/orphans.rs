@@ -22,6 +22,11 @@ impl<B: IoBackend> Retention<'_, B> {
             return Ok(());
         }
         if self.segments.backfill_output().is_some() {
+            partition_event!(
+                debug,
+                self.segments.label(),
+                "postponed the removal of orphaned files for a backfill"
+            );
             self.segments.staging().has_postponed_orphans.set(true);
             return Ok(());
         }
