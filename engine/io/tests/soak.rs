@@ -225,6 +225,7 @@ fn config(cpus: Vec<usize>, spin: Duration) -> CoreConfig {
 }
 
 #[test]
+#[ignore = "slow"]
 fn glommio_loses_no_wake_up_under_load() {
     soak(|cpus, spin, probe_dir| {
         GlommioMachine::new(GlommioConfig { cpus, spin, dsync: DsyncMethod::ODsync, probe_dir })
@@ -232,11 +233,13 @@ fn glommio_loses_no_wake_up_under_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_ring_loses_no_wake_up_under_load() {
     soak(|cpus, spin, _| RingMachine::new(config(cpus, spin)));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_plain_backend_loses_no_wake_up_under_load() {
     soak(|cpus, spin, _| PlainMachine::new(config(cpus, spin)));
 }

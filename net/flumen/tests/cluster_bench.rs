@@ -16,11 +16,13 @@ use std::process::Command;
 const SHORT: &str = "kill_leader,kill_two,pause,isolate,rolling,kill_all,fill,wipe,hang_disk,fail_drive";
 
 #[test]
+#[ignore = "slow"]
 fn acked_records_survive_kills_and_network_partitions() {
     is_clean(&[], &["--rounds", "10", "--only", SHORT]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_node_becomes_six_and_they_leave_drain_and_die_without_an_anomaly() {
     is_clean(&["--grow"], &["--rounds", "9"]);
 }
@@ -49,6 +51,7 @@ fn is_clean(sort: &[&str], short: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ack_of_three_nodes_waits_for_two_disks_and_not_for_a_slow_third() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut command = Command::new(FLUMEN);

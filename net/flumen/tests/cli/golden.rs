@@ -236,6 +236,7 @@ fn while_writing<T: Send>(kafka: &str, topic: &str, work: impl FnOnce() -> T + S
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_first_version_directory_becomes_a_cluster_that_survives_its_removal() {
     let directory = tempfile::tempdir().unwrap();
     let packed = all().into_iter().find(|one| one.ends_with("v1/closed.zst")).unwrap();

@@ -246,6 +246,7 @@ fn report(victim: &Victim<'_>, ledger: &Ledger, operator: &Operator, rounds: u64
 }
 
 #[test]
+#[ignore = "slow"]
 fn everything_acked_survives_kill_9_under_load_in_order_and_once() {
     let mut rng = rng_of_run("kill -9", "FLUMEN_KILL_SEED");
     let rounds = std::env::var("FLUMEN_KILL_ROUNDS").map_or(ROUNDS, |text| text.parse().unwrap());

@@ -165,6 +165,7 @@ fn an_unreachable_address_is_reported_and_fails_a_ping() {
 
 /// Both cases wait out the 45 s session timeout, which cannot be lowered, so they share one test thread.
 #[test]
+#[ignore = "slow"]
 fn slow_members_outlast_the_session_timeout() {
     std::thread::scope(|scope| {
         scope.spawn(crate::consume::a_member_whose_output_blocks_beyond_the_session_timeout_stays_and_prints_each_record_once);

@@ -84,6 +84,7 @@ fn shell_workers_process_each_record_once_and_failed_records_are_dead_lettered()
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_times_the_disk_goes_through_a_queue_whose_workers_keep_up() {
     const DISK_MIB: u32 = 256;
     /// Records per MiB.

@@ -150,6 +150,7 @@ fn node_on(disk: &Path, settings: &[&str]) -> (Node, Writer, Writer) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_disk_filled_with_records_rejects_more_serves_all_and_recovers_after_a_delete() {
     on_small_disk(192, |disk| {
         // A fast machine can use up the remaining space between two checks. Then the filesystem rejects the
@@ -226,6 +227,7 @@ fn commit_for_two_turns(node: &Node) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_disk_filled_by_another_process_loses_no_acked_record_and_recovers_after_a_delete() {
     on_small_disk(192, |disk| {
         // The threshold is so low that writes fail before the node checks, so acked records cannot be flushed

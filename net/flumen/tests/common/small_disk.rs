@@ -84,7 +84,7 @@ pub fn on_small_disk(mib: u32, body: impl FnOnce(&Path)) {
     };
     eprintln!("{name}: on {}", method.what);
     let mut child = method.command(place, mib, "exec \"$0\" \"$@\"");
-    child.arg(std::env::current_exe().unwrap()).args(["--exact", name, "--nocapture"]);
+    child.arg(std::env::current_exe().unwrap()).args(["--exact", name, "--include-ignored", "--nocapture"]);
     let output = child.env(MOUNTED_AT, place.join("disk")).output().unwrap();
     let printed = super::output_text(&output);
     // A wrong test name would run nothing and pass.

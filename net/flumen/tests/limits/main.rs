@@ -62,6 +62,7 @@ fn create(node: &Node, name: &str, partitions: u32) -> Output {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_partitions_on_a_core_cost_at_most_16_kib_each_and_one_more_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start_with(&directory.path().join("data"), 1, &[]);
@@ -133,6 +134,7 @@ fn open_idle(addr: SocketAddr, count: usize) -> (Vec<RawConnection>, Vec<TcpStre
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_idle_connections_do_not_keep_others_from_being_served() {
     // Leave descriptors for the node's files and for the test itself.
     let count = descriptors_max().saturating_sub(500).min(10_000);
@@ -171,6 +173,7 @@ fn read_all(node: &Node) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_connection_above_the_limit_gets_an_error_and_a_closed_one_frees_a_slot() {
     const MAX: usize = 8;
     let directory = tempfile::tempdir().unwrap();
@@ -214,6 +217,7 @@ fn write_to_each(producer: &mut Producer, partitions: u32, records: u32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_connections_beyond_the_usual_soft_limit_do_not_block_writes() {
     descriptors_max();
     let directory = tempfile::tempdir().unwrap();
@@ -232,6 +236,7 @@ fn idle_connections_beyond_the_usual_soft_limit_do_not_block_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_fewer_descriptors_than_partitions_serves_them_all() {
     const PARTITIONS: u32 = 250;
     // Enough that each partition gets a segment.

@@ -11,6 +11,7 @@ use flumen_wire::{Acks, MetadataRequest, ProduceRequest, StatusRequest, encode_r
 use std::io::{Read, Write};
 
 #[test]
+#[ignore = "slow"]
 fn another_client_is_served_in_the_middle_of_a_long_pipeline() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start_with(&directory.path().join("data"), 1, &[]);

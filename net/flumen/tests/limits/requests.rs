@@ -84,6 +84,7 @@ fn capped_node() -> (tempfile::TempDir, Node, Client) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repeating_a_topic_gives_a_bounded_response() {
     let (_directory, _node, mut client) = capped_node();
     let named = metadata_request::MetadataRequestTopic::default().with_name(Some(topic()));
@@ -93,6 +94,7 @@ fn repeating_a_topic_gives_a_bounded_response() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repeating_a_resource_gives_a_bounded_response_that_has_every_resource() {
     let (_directory, _node, mut client) = capped_node();
     let resource = |kind, name: &str| {
@@ -108,6 +110,7 @@ fn repeating_a_resource_gives_a_bounded_response_that_has_every_resource() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repeating_committed_offsets_gives_a_bounded_response() {
     let (_directory, _node, mut client) = capped_node();
     let group = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(GroupId(text("g")));
@@ -122,6 +125,7 @@ fn repeating_committed_offsets_gives_a_bounded_response() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repeating_a_group_gives_a_bounded_response_and_a_huge_pattern_is_refused() {
     let (_directory, _node, mut client) = capped_node();
     let names = (0..500).map(|number| TopicName(text(format!("{number:0200}"))));
@@ -146,6 +150,7 @@ fn repeating_a_group_gives_a_bounded_response_and_a_huge_pattern_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hundreds_of_thousands_of_unknown_names_are_all_answered() {
     const COUNT: usize = 300_000;
     let (_directory, _node, mut client) = capped_node();

@@ -22,10 +22,11 @@ use flumen_model::batch::Batches;
 use std::time::Duration;
 
 /// The seeds of each test. `FLUMEN_SEEDS` sets their number and `FLUMEN_SEED` the first one.
+/// `.ci/slow-tests` runs ten times as many.
 fn seeds() -> std::ops::Range<u64> {
     let of = |name| std::env::var(name).ok().and_then(|number| number.parse::<u64>().ok());
     let first = of("FLUMEN_SEED").unwrap_or(0);
-    first..first + of("FLUMEN_SEEDS").unwrap_or(50)
+    first..first + of("FLUMEN_SEEDS").unwrap_or(5)
 }
 
 /// Runs `main` on a new cluster for each seed, and prints the seed that fails.

@@ -59,6 +59,7 @@ fn state(node: &Node) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_subcommand_works_with_exactly_its_documented_rights() {
     let SecuredCluster { cluster, files } = &SecuredCluster::start(&[]);
     let node = cluster.node(1);

@@ -48,6 +48,7 @@ fn a_starved_partition_leader_gives_no_stale_log_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_leader_loses_its_lease_in_a_pause_within_a_tick() {
     for readings in 0..60 {
         on_three(16, move |three| async move {

@@ -97,6 +97,7 @@ fn assert_constant_cost(counts: &[u16]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_record_costs_five_messages_between_cores() {
     assert_constant_cost(&[2, 8]);
 }

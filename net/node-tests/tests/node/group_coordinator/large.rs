@@ -45,6 +45,7 @@ async fn check(shard: &Rc<Shard<MemBackend>>, group: u64, offset: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn twenty_groups_on_ten_thousand_partitions_survive_journal_wraparound_and_a_crash() {
     let world = formatted();
     run(MemMachine::new(world.clone(), 1), |backend| async move {

@@ -56,6 +56,7 @@ async fn settled_topic(cluster: &Cluster, partitions: u32) -> std::sync::Arc<Top
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failover_of_a_thousand_partitions_logs_a_few_summaries_and_each_partition_at_debug() {
     captured(|cluster| async move {
         let topic = settled_topic(&cluster, 3_000).await;

@@ -54,6 +54,7 @@ fn a_crash_during_the_data_write_recovers_the_log_before_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_between_the_data_and_its_reference_frees_the_blocks() {
     let cuts: Vec<_> = (0..6).map(|seed| cut_off("/J0", seed / 2, seed)).collect();
     let is_sound =
