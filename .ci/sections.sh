@@ -10,9 +10,11 @@ export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}"
 readonly target="$CARGO_TARGET_DIR"
 command -v cargo >/dev/null || export PATH="$HOME/.cargo/bin:$PATH"
 readonly cache="${XDG_CACHE_HOME:-$HOME/.cache}/flumen"
+# Lints, tests and the other checks share one build.
+readonly programs="$target/debug"
 
 # The releases whose programs, directories and APIs must keep working, oldest first.
-readonly RELEASES=(97bf063 dd1e0c7 c9a7c4ec)
+readonly RELEASES=(97bf063 dd1e0c7 c9a7c4ec f290d2de)
 
 mkdir -p "$target"
 skips="$(mktemp "$target/skips-XXXXXX")"
@@ -26,6 +28,9 @@ skip() {
 # Runs a check that needs the git history.
 with_history() {
     "$@" || { [[ $? -eq 75 ]] && skip "$* (the checkout has no history)"; }
+}
+require_commit() {
+    git cat-file -e "$1^{commit}" 2>/dev/null || { echo "this checkout has no commit $1: fetch its history" >&2; exit 75; }
 }
 # A filter that records what tests and client scenarios report as skipped.
 record_skips() {
@@ -93,12 +98,15 @@ finish() {
     [[ -e $target/$1.passed ]]
 }
 
-check_release() {
-    section "Release $1: rolling upgrade, its directories and client"
-    with_history bench/upgrade "$1"
-    with_history bench/compatibility "$1"
-    # The first two releases lack these features.
-    [[ " ${RELEASES[*]:0:2} " == *" $1 "* ]] || with_history bench/upgrade-features "$1"
+# The binary, the simulator, the fuzzer and the examples.
+build_programs() {
+    # With the examples, Cargo selects the features that the tests need, so they reuse this build.
+    cargo build --locked --workspace --bins --examples
+}
+# Builds the unoptimized C library, and prints its path.
+c_library() {
+    cargo test --quiet --locked --workspace --test header --no-run --message-format json-render-diagnostics |
+        grep -oE '[^"]*/libflumen_client_c[^"]*\.a' | sort -u
 }
 
 as_root() {

@@ -141,3 +141,4 @@ int flumen_subscriber_resume(struct flumen_subscriber *subscriber, const char *t
 int flumen_subscriber_commit_offset(struct flumen_subscriber *subscriber, const char *topic, int32_t partition, int64_t offset);
 int flumen_subscriber_wake(const struct flumen_subscriber *subscriber);
 int flumen_worker_wake(const struct flumen_worker *worker);
+// Release 0.1.3 (f290d2de) added no declaration.

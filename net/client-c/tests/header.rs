@@ -35,13 +35,33 @@ fn the_header_is_current() {
     assert!(std::fs::read(HEADER).unwrap() == header, "run this test with BLESS=1");
 }
 
+/// A header without its comments, with one space around every word.
+fn code_of(path: &str) -> String {
+    let header = std::fs::read_to_string(path).unwrap();
+    let code = header.lines().filter(|line| !line.trim_start().starts_with("//"));
+    code.flat_map(str::split_whitespace).map(|word| format!(" {word}")).collect::<String>() + " "
+}
+
+fn released_declarations() -> impl Iterator<Item = &'static str> {
+    include_str!("abi.h").lines().filter(|line| !line.starts_with("//"))
+}
+
 #[test]
 fn the_header_keeps_every_released_declaration() {
-    let header = std::fs::read_to_string(HEADER).unwrap();
-    let code = header.lines().filter(|line| !line.trim_start().starts_with("//"));
-    let code: String = code.flat_map(str::split_whitespace).map(|word| format!(" {word}")).collect();
-    let released = include_str!("abi.h").lines().filter(|line| !line.starts_with("//"));
+    let code = code_of(HEADER);
     let changed: Vec<_> =
-        released.filter(|declaration| !code.contains(&format!(" {declaration} "))).collect();
+        released_declarations().filter(|declaration| !code.contains(&format!(" {declaration} "))).collect();
     assert!(changed.is_empty(), "add new functions and types instead of changing these: {changed:#?}");
+}
+
+#[test]
+#[ignore = ".ci/abi runs it with the header of a release"]
+fn the_list_has_every_declaration_of_a_release() {
+    let mut unlisted = code_of(&std::env::var("FLUMEN_RELEASED_HEADER").unwrap());
+    for declaration in released_declarations() {
+        unlisted = unlisted.replace(&format!(" {declaration} "), " ");
+    }
+    // The include guard is no part of the ABI.
+    let unlisted = unlisted.replace(" FLUMEN_H ", " ");
+    assert!(!unlisted.to_lowercase().contains("flumen_"), "add these declarations to abi.h: {unlisted}");
 }

@@ -1,5 +1,5 @@
-//! Tests of the deprecated items that programs written for earlier releases use. CI compares the rest of the
-//! API with 0.1.0.
+//! Tests of the deprecated items that programs written for earlier releases use. `.ci/api` compares the
+//! rest of the API with each release.
 #![allow(deprecated)]
 
 use bytes::BytesMut;
