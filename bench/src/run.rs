@@ -32,6 +32,8 @@ pub struct Launchers {
     pub nodes: Option<Arc<dyn Nodes>>,
     /// Starts the nodes of a cluster.
     pub members: Option<Arc<dyn Members>>,
+    /// Whether the binary is an optimized build.
+    pub is_optimized: bool,
 }
 
 impl Launchers {
@@ -149,7 +151,11 @@ pub fn run_benchmark(args: &BenchArgs, launchers: &Launchers) -> Result<Document
     };
     // The spinner's thread must not run during measurements.
     drop(waiting);
-    execute(plan, &environment, &common)
+    let mut document = execute(plan, &environment, &common)?;
+    if !launchers.is_optimized {
+        document.notes.push("the build is unoptimized: these results are not a release build's".to_owned());
+    }
+    Ok(document)
 }
 
 /// Prints the report and writes the requested files.

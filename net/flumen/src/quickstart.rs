@@ -23,6 +23,7 @@ use publish::{PublishResult, Publisher, Target};
 use readers::{ReadJob, ReadResult, Reader, SharedProgress};
 use report::{Latency, Rate, Report, Subscriber};
 use source::Source;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -78,12 +79,18 @@ fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
     // Until here a signal terminates the process immediately, which loses no acknowledged record.
     let stop = if args.keep_running { Some(stop_on_signals()?) } else { None };
     let console = args.keep_running.then(|| node.open_console()).transpose()?;
-    output.print(&report, |report| report.text() + &report.next(console));
+    output.print(&report, |report| report.text() + &report.next(console, folder_of_cargo_run().as_deref()));
     let end = match stop {
         Some(stop) => node.running.watch(&stop, |_| {}),
         None => node.running.stop().map(|()| Exit::Ok)?,
     };
     Ok(if report.ok { end } else { Exit::Corrupt })
+}
+
+/// The folder of this program, if `cargo run` has started it. That folder is not on the `PATH`.
+fn folder_of_cargo_run() -> Option<PathBuf> {
+    std::env::var_os("CARGO_MANIFEST_DIR")?;
+    Some(std::env::current_exe().ok()?.parent()?.to_owned())
 }
 
 fn target(args: &QuickstartArgs, node: &Node) -> Target {

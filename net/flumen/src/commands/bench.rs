@@ -57,7 +57,12 @@ fn launchers(common: &Common) -> Launchers {
                 .with_security_init(move |dir| security_init_command(&init_program, dir));
         Arc::new(nodes) as Arc<dyn flumen_bench::subject::Nodes>
     });
-    Launchers { backends: machine::baseline_backends(), nodes, members }
+    Launchers {
+        backends: machine::baseline_backends(),
+        nodes,
+        members,
+        is_optimized: flumen_cli::IS_OPTIMIZED,
+    }
 }
 
 fn security_init_command(program: &Path, dir: &Path) -> Command {

@@ -6,7 +6,7 @@ use flumen_bench::measure::Histogram;
 use flumen_cli::print::{json_keys, label, shell_word, units};
 use serde::Serialize;
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The results of a quickstart.
@@ -164,6 +164,12 @@ impl Report {
             "published",
             &format!("{} lines, all acked, in {} partitions", units::count(self.lines), self.partitions),
         );
+        if self.lines < self.source_lines {
+            row(
+                "",
+                &format!("only the start of the file; for all of it, pass --lines {}", self.source_lines),
+            );
+        }
         row("durability", &format!("{}: {}", self.durability, guarantee(&self.durability)));
         row("throughput", &self.fast.text());
         row(
@@ -220,8 +226,13 @@ impl Report {
         }
     }
 
-    /// Commands to try next. `keeps_running` says whether the node keeps running.
-    pub(crate) fn next(&self, console: Option<std::net::SocketAddr>) -> String {
+    /// Commands to try next. `console` is set if the node keeps running, and `program_folder` if `flumen` is not
+    /// installed.
+    pub(crate) fn next(
+        &self,
+        console: Option<std::net::SocketAddr>,
+        program_folder: Option<&Path>,
+    ) -> String {
         let keeps_running = console.is_some();
         let http = console.unwrap_or(super::node::HTTP);
         let usual = format!("127.0.0.1:{}", flumen_config::NATIVE_PORT);
@@ -234,8 +245,11 @@ impl Report {
         let data = shell_word(&self.data);
         let mut text = String::from("\nTry next");
         text.push_str(if keeps_running { ", in another terminal:\n" } else { ":\n" });
+        let export = program_folder.map(|folder| format!("  export PATH={}:\"$PATH\"\n", shell_word(folder)));
+        text.extend(export.clone());
         if !keeps_running {
-            let _ = writeln!(text, "  flumen start --data {data} --http {http}");
+            let _ = writeln!(text, "  flumen start --data {data} --http {http}\nThen, in another terminal:");
+            text.extend(export);
         }
         let _ = write!(
             text,

@@ -54,5 +54,6 @@ mod topic_changes;
 mod topic_compact;
 mod transactions;
 mod tune;
+mod unoptimized;
 mod usability;
 mod warnings;

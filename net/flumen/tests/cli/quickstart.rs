@@ -136,3 +136,21 @@ fn the_suggested_command_quotes_a_directory_with_a_space() {
     let text = output_text(&quickstart(directory.path(), &[file.to_str().unwrap(), "--data", "my data"]));
     assert!(text.contains("flumen start --data '") && text.contains("my data' --http"), "{text}");
 }
+
+#[test]
+fn after_cargo_run_the_advice_puts_the_program_on_the_path() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = log(directory.path());
+    let text = output_text(&quickstart(directory.path(), &[file.to_str().unwrap()]));
+    let export = text.lines().find(|line| line.starts_with("  export PATH=")).expect(&text);
+    let found = Command::new("sh").args(["-c", &format!("{export}; command -v flumen")]).output().unwrap();
+    assert_eq!(Path::new(output_text(&found).trim()), Path::new(FLUMEN).canonicalize().unwrap());
+}
+
+#[test]
+fn a_file_that_is_longer_than_the_run_is_not_reported_as_verified_in_full() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("long.log"), crate::common::numbers(1, 700)).unwrap();
+    let text = output_text(&quickstart(directory.path(), &["long.log"]));
+    assert!(text.contains("for all of it, pass --lines 700"), "{text}");
+}
