@@ -70,7 +70,7 @@ class Node:
         self.process: subprocess.Popen[str] | None = None
 
     def launch(self, program: str) -> None:
-        command = [Path(program).absolute(), "start", *self.flags]
+        command = [os.path.abspath(program), "start", *self.flags]
         with self.log.open("a") as log:
             self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, cwd=self.data.parent)
 
@@ -134,7 +134,8 @@ class FeatureWorkload:
         self.cluster.run("config set metadata_voters=5")
         self.cluster.run("topic create five --replicas 5")
         self.cluster.run("tiering set", store_url)
-        self.cluster.run("topic create tiered --set remote.storage.enable=true --set local.retention.ms=0 --set segment.bytes=1MiB")
+        tiered = "--set remote.storage.enable=true --set local.retention.ms=0 --set segment.bytes=1MiB"
+        self.cluster.run(f"topic create tiered {tiered}")
         self.source.run("topic create mirrored")
         self.cluster.run(f"mirror create old --from {source_address} --topics mirrored --groups readers")
         self.cluster.run("topic create jobs --queue --set queue.order=key --set queue.schedule.enable=true")
