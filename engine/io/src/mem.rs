@@ -40,7 +40,7 @@ mod world;
 
 pub use backend::MemBackend;
 pub use channel::{MemReceiver, MemRxHalf, MemSender, MemTxHalf};
-pub use cluster::{ClusterMachine, Link, MemCluster, MemProcess};
+pub use cluster::{ClusterMachine, Direction, Link, MemCluster, MemConnection, MemProcess};
 pub use disk::DiskOp;
 pub use exec::Outcome;
 pub use faults::{

@@ -324,6 +324,9 @@ pub trait File: Clone + 'static {
 
     /// The size in bytes.
     fn size(&self) -> io::Result<u64>;
+
+    /// Whether the file has no name any more. Its contents are lost when it is closed.
+    fn is_unlinked(&self) -> io::Result<bool>;
 }
 
 /// A listening socket. Dropping it stops accepting.

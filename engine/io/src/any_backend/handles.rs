@@ -101,6 +101,10 @@ impl<O: File, G: File> File for Any<O, G> {
     fn size(&self) -> io::Result<u64> {
         dispatch!(self, file => file.size())
     }
+
+    fn is_unlinked(&self) -> io::Result<bool> {
+        dispatch!(self, file => file.is_unlinked())
+    }
 }
 
 impl<O: Listener, G: Listener> Listener for Any<O, G> {

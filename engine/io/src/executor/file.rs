@@ -214,4 +214,8 @@ impl File for CoreFile {
     fn size(&self) -> io::Result<u64> {
         self.watch(blocking::size(self.0.file.as_raw_fd()))
     }
+
+    fn is_unlinked(&self) -> io::Result<bool> {
+        blocking::is_unlinked(self.0.file.as_raw_fd())
+    }
 }

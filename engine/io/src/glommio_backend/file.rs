@@ -302,4 +302,8 @@ impl File for GlommioFile {
     fn size(&self) -> io::Result<u64> {
         self.0.watch(self.0.size())
     }
+
+    fn is_unlinked(&self) -> io::Result<bool> {
+        calls::is_unlinked(self.0.plain.fd())
+    }
 }

@@ -2,11 +2,13 @@
 //! faults, and processes start and end on it while the others run. A script on a separate machine runs the
 //! clients, injects faults and checks the results. One seed determines everything.
 
+mod connection;
 mod machine;
 #[cfg(test)]
 mod tests;
 mod wire;
 
+pub use connection::{Direction, MemConnection};
 pub use machine::{ClusterMachine, MemProcess};
 pub(super) use wire::Attachment;
 pub use wire::Link;
@@ -210,6 +212,11 @@ impl MemCluster {
             .event_log
             .log_event(self.0.time.get(), "wire", || format!("{} and {} are reset", a.name(), b.name()));
         self.0.wire.reset(a.number, b.number);
+    }
+
+    /// The open connections that `client` has made to `server`, oldest first.
+    pub fn connections(&self, client: &ClusterMachine, server: &ClusterMachine) -> Vec<MemConnection> {
+        self.0.wire.connections(client.number, server.number)
     }
 
     /// Waits until a condition holds; returns false after `limit`. The condition is polled every simulated

@@ -182,4 +182,8 @@ impl File for MemFile {
     fn size(&self) -> io::Result<u64> {
         Ok(self.0.backend.disk().size(self.0.inode))
     }
+
+    fn is_unlinked(&self) -> io::Result<bool> {
+        Ok(!self.0.backend.disk().tree().is_linked(self.0.inode))
+    }
 }

@@ -14,6 +14,8 @@ use std::task::{Context, Poll, Waker};
 const PIPE_BYTES: usize = 256 * 1024;
 /// The arrival time of bytes that are held back.
 const NEVER: u64 = u64::MAX;
+/// A pipe keeps this many of its first bytes, by which a script tells connections apart.
+const HEAD_BYTES: usize = 16;
 
 /// One direction of a connection.
 #[derive(Debug, Default)]
@@ -28,7 +30,9 @@ pub(super) struct PipeState {
     /// The connection broke in the middle of a send: a reset follows the buffered bytes.
     broken: bool,
     /// While any [`Hold`] is set, the pipe delivers no bytes, EOF or reset.
-    held: [bool; 3],
+    held: [bool; 4],
+    /// The first bytes that were sent.
+    head: Vec<u8>,
     /// The machine at one end has rebooted and no longer knows the connection.
     forgotten: bool,
     route: Route,
@@ -50,6 +54,8 @@ pub(super) enum Hold {
     Wire,
     /// A machine without power.
     Power,
+    /// A fault of this one connection.
+    Connection,
 }
 
 /// The latency and bandwidth that a link between two machines adds to a pipe.
@@ -96,6 +102,19 @@ impl PipeHandle {
     /// Whether the reader's machine has rebooted and would respond with a reset.
     pub(super) fn is_forgotten(&self) -> bool {
         self.pipe().is_some_and(|pipe| pipe.is_forgotten())
+    }
+
+    /// The first [`HEAD_BYTES`] that were sent, or fewer.
+    pub(super) fn head(&self) -> Vec<u8> {
+        self.pipe().map(|pipe| pipe.state().head.clone()).unwrap_or_default()
+    }
+
+    /// Whether the pipe has neither ended nor been reset.
+    pub(super) fn is_open(&self) -> bool {
+        self.pipe().is_some_and(|pipe| {
+            let state = pipe.state();
+            !state.ended && !state.reset
+        })
     }
 
     /// Whether bytes are held back.
@@ -172,7 +191,7 @@ impl Pipe {
     /// Whether the only hold is the power loss of a machine that has since rebooted.
     fn is_forgotten(&self) -> bool {
         let state = self.state();
-        state.forgotten && state.held == [false, false, true]
+        state.forgotten && state.held == [false, false, true, false]
     }
 
     fn handle(&self) -> PipeHandle {
@@ -342,6 +361,8 @@ impl End {
         let arrives = if pipe.is_held() { NEVER } else { pipe.last_arrival.max(earliest) + transfer };
         pipe.last_arrival = arrives;
         pipe.bytes += bytes.len();
+        let missing = HEAD_BYTES - pipe.head.len();
+        pipe.head.extend(bytes.iter().take(missing));
         pipe.chunks.push_back((arrives, bytes));
         arrives
     }

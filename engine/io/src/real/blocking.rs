@@ -109,11 +109,20 @@ pub(crate) fn truncate(fd: RawFd, len: u64) -> io::Result<()> {
 
 /// The size of an open file. Never blocks for long.
 pub(crate) fn size(fd: RawFd) -> io::Result<u64> {
+    Ok(stat(fd)?.st_size as u64)
+}
+
+/// Whether an open file has no name any more. Never blocks for long.
+pub(crate) fn is_unlinked(fd: RawFd) -> io::Result<bool> {
+    Ok(stat(fd)?.st_nlink == 0)
+}
+
+fn stat(fd: RawFd) -> io::Result<libc::stat> {
     // SAFETY: all zeros is a valid `stat`.
     let mut stat: libc::stat = unsafe { std::mem::zeroed() };
     // SAFETY: `stat` is valid for writes; an invalid descriptor is an error, not undefined behaviour.
     check(unsafe { libc::fstat(fd, &mut stat) })?;
-    Ok(stat.st_size as u64)
+    Ok(stat)
 }
 
 #[cfg(test)]

@@ -5,6 +5,19 @@ use flumen_io::{Access, File, IoBackend, Machine, PathKind};
 use std::io::ErrorKind;
 use std::time::Duration;
 
+pub(crate) fn an_open_file_is_unlinked_after_its_removal_but_not_after_a_rename<M: Machine>(
+    fixture: Fixture<M>,
+) {
+    fixture.one_core(|backend, dir| async move {
+        let file = backend.open(&dir.join("a"), Access::WRITE).await.unwrap();
+        backend.rename(&dir.join("a"), &dir.join("b")).await.unwrap();
+        assert!(!file.is_unlinked().unwrap());
+        backend.remove_file(&dir.join("b")).await.unwrap();
+        backend.open(&dir.join("b"), Access::WRITE).await.unwrap();
+        assert!(file.is_unlinked().unwrap());
+    });
+}
+
 pub(crate) fn directories_are_created_listed_and_removed<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let deep = dir.join("a/b/c");

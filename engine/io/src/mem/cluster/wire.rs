@@ -2,6 +2,7 @@
 //! cut, a killed process or a power loss affects them. It draws no random numbers; random faults belong to
 //! each machine's own network.
 
+use super::MemConnection;
 use crate::mem::net::Net;
 use crate::mem::pipe::{self, End, Exposure, Hold, PipeHandle, Route};
 use crate::mem::process::{Process, ProcessId};
@@ -139,6 +140,17 @@ impl Wire {
         let connections = self.connections.borrow();
         let open = connections.iter().filter(|connection| connection.lost.is_none());
         open.filter(|connection| connection.is_between(a, b)).for_each(Connection::reset);
+    }
+
+    /// The open connections that one machine has made to another.
+    pub(super) fn connections(&self, client: usize, server: usize) -> Vec<MemConnection> {
+        let connections = self.connections.borrow();
+        connections
+            .iter()
+            .filter(|one| (one.client.machine, one.server.machine) == (client, server))
+            .filter(|one| one.lost.is_none() && one.up.is_open())
+            .map(|one| MemConnection { up: one.up.clone(), down: one.down.clone() })
+            .collect()
     }
 
     /// The machine that a connect to `ip` reaches.
