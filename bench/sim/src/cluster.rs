@@ -31,6 +31,7 @@ pub mod campaign;
 mod checks;
 mod combined;
 mod compaction;
+mod connections;
 mod context;
 mod extra_topic;
 pub mod fault;

@@ -162,7 +162,7 @@ impl Script {
         if !has_power {
             machines[leader].cut_power();
         }
-        down.inspect(|node| self.site.start(*node));
+        down.inspect(|node| drop(self.site.start(*node)));
         self.write(&others, FAILOVER_MS).await?;
         if !has_power {
             self.site.start(leader);
@@ -208,7 +208,7 @@ impl Script {
                 self.note("the last write is corrupt", follower);
             }
         }
-        down.into_iter().chain([follower]).for_each(|node| self.site.start(node));
+        down.into_iter().chain([follower]).for_each(|node| drop(self.site.start(node)));
         self.wait(5_000, 5_000).await;
         self.site.start(leader);
     }

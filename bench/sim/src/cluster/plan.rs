@@ -94,6 +94,7 @@ pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
         .chain([&native_workers::SCENARIO, &combined::SCENARIO, &super::standby::SCENARIO])
         .chain(&hardware::SCENARIOS)
         .chain([&super::tiering::SCENARIO, &super::impatient::SCENARIO, &super::idle::SCENARIO])
+        .chain([&super::connections::SCENARIO])
 }
 
 fn basic_scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
@@ -117,6 +118,9 @@ impl ClusterScenario {
         }
         if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d6).one_in(8) {
             return &super::idle::SCENARIO;
+        }
+        if seed > INJECTED_BUG_SEEDS && rng::stream(seed, 0xc5d7).one_in(8) {
+            return &super::connections::SCENARIO;
         }
         let mut rng = rng::stream(seed, 0xc5d2);
         if seed > INJECTED_BUG_SEEDS && rng.one_in(5) {

@@ -16,8 +16,8 @@ use super::sim_node::{self, SimNode};
 use super::topology::TopologyChanger;
 use super::transactions::TransactionalTopic;
 use super::{
-    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, TOPIC, hardware, idle, impatient, partition_client::PartitionClient,
-    reader, security, verify,
+    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, TOPIC, connections, hardware, idle, impatient,
+    partition_client::PartitionClient, reader, security, verify,
 };
 use crate::oracle::{Invariant, Oracle, Violation};
 use crate::report::{EventLog, Stats, counted};
@@ -81,7 +81,8 @@ pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
         catch_unwind(AssertUnwindSafe(|| {
             live(plan, &cluster, &machines, &observed);
             if !observed.has_violation()
-                && ![impatient::SCENARIO.name, idle::SCENARIO.name].contains(&plan.scenario)
+                && ![impatient::SCENARIO.name, idle::SCENARIO.name, connections::SCENARIO.name]
+                    .contains(&plan.scenario)
             {
                 compare(plan, &machines, &observed);
             }
@@ -138,6 +139,8 @@ fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], o
             return Box::pin(impatient::run(plan, backend, shared, machines, known)).await;
         } else if plan.scenario == idle::SCENARIO.name {
             return Box::pin(idle::run(plan, backend, shared, machines, known)).await;
+        } else if plan.scenario == connections::SCENARIO.name {
+            return Box::pin(connections::run(plan, backend, shared, machines, known)).await;
         }
         let sim_node = |(number, machine)| Rc::new(SimNode::new(&backend, machine, number, &plan));
         let sim_nodes = machines.into_iter().enumerate().map(sim_node).collect();

@@ -63,6 +63,8 @@ pub enum Invariant {
     DurableOnMajority,
     /// A partition has at most one leader per term.
     OneLeaderPerTerm,
+    /// No replica serves as the leader once a later leader has acknowledged a write.
+    OneServingLeader,
     /// No node forces an offset reset on a consumer with a valid offset, or reports deleted records as
     /// present.
     NoOffsetReset,

@@ -6,7 +6,7 @@ use crate::cluster::sim_node;
 use crate::transport::{Dialect, KafkaClient, NativeClient, Response};
 use flumen_engine::tiering::api::Operation;
 use flumen_io::IoBackend;
-use flumen_io::mem::{ClusterMachine, DiskTrigger, MemBackend};
+use flumen_io::mem::{ClusterMachine, DiskTrigger, MemBackend, MemProcess};
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use flumen_kafka::messages::{ProduceRequest, ProduceResponse, TopicName};
 use flumen_kafka::{Api, codes};
@@ -67,7 +67,7 @@ impl Site {
         self.first..self.first + self.machines.len()
     }
 
-    pub(crate) fn start(&self, node: usize) {
+    pub(crate) fn start(&self, node: usize) -> MemProcess {
         let mut config = sim_node::config(self.first + node, self.size, 2);
         config.data = sim_node::data(2);
         config.limits.catch_up_bytes_per_second = SLOW_BYTES_PER_SECOND;
@@ -79,11 +79,11 @@ impl Site {
             cluster.node = Some(NodeId(node as u32 + 1));
             cluster.join.retain(|_| node >= self.size);
         }
-        sim_node::start_once(&self.machines[node], &config);
+        sim_node::start_once(&self.machines[node], &config)
     }
 
     pub(crate) fn start_all(&self) {
-        (0..self.machines.len()).for_each(|node| self.start(node));
+        (0..self.machines.len()).for_each(|node| drop(self.start(node)));
     }
 
     /// Tries the nodes in turn, until one gives a definite response.
@@ -110,7 +110,7 @@ impl Site {
         self.attempt(async |mut client| client.request(shard, request).await).await
     }
 
-    pub(super) async fn call_node<R: node::Request>(&self, request: &R) -> Result<R::Reply, String> {
+    pub(crate) async fn call_node<R: node::Request>(&self, request: &R) -> Result<R::Reply, String> {
         self.attempt(async |mut client| client.request_node(ShardId(0), request).await).await
     }
 
