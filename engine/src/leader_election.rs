@@ -10,8 +10,9 @@ use crate::raft_replica::RaftReplica;
 use crate::shard::ShardHandle;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
-use flumen_model::{Code, RaftGroupId, Result};
+use flumen_model::{Code, NodeId, RaftGroupId, Result};
 use flumen_replication::{LeaderChangeCause, ReplicaId};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,11 +32,13 @@ const REPLICAS_PER_YIELD: usize = 64;
 pub struct LeaderElection<B: IoBackend> {
     shard: Rc<ShardHandle<B>>,
     wake: Notify,
+    /// The nodes that lack a link to another running node.
+    cut_off: RefCell<BTreeSet<NodeId>>,
 }
 
 impl<B: IoBackend> LeaderElection<B> {
     pub(crate) fn new(shard: &Rc<ShardHandle<B>>) -> LeaderElection<B> {
-        LeaderElection { shard: shard.clone(), wake: Notify::new() }
+        LeaderElection { shard: shard.clone(), wake: Notify::new(), cut_off: RefCell::default() }
     }
 
     /// Starts the task. For cluster members only.
@@ -46,6 +49,19 @@ impl<B: IoBackend> LeaderElection<B> {
     /// Reports that the drive's state or a setting has changed.
     pub(crate) fn wake(&self) {
         self.wake.notify_one();
+    }
+
+    /// Sets the nodes that lack a link to another running node. The controller and the coordinator avoid them,
+    /// because all nodes need those.
+    pub fn set_cut_off(&self, nodes: BTreeSet<NodeId>) {
+        let has_role = [RaftGroupId::METADATA, RaftGroupId::OFFSETS]
+            .into_iter()
+            .any(|raft_group| self.shard.leader_of(raft_group) == Some(self.shard.node));
+        let must_transfer = has_role && nodes.contains(&self.shard.node);
+        self.cut_off.replace(nodes);
+        if must_transfer {
+            self.transfer(&[RaftGroupId::METADATA, RaftGroupId::OFFSETS], |_| false);
+        }
     }
 
     async fn run(self: Rc<Self>) {
@@ -81,7 +97,8 @@ impl<B: IoBackend> LeaderElection<B> {
     /// Starts the transfers that are urgent, and the returns that `may_return` allows.
     fn transfer(&self, raft_groups: &[RaftGroupId], mut may_return: impl FnMut(RaftGroupId) -> bool) {
         let view = self.shard.view();
-        let ranking = Ranking::of(&view);
+        let cut_off = self.cut_off.borrow();
+        let ranking = Ranking::of(&view).avoiding(&cut_off);
         let tiering = self.shard.tiering();
         let mut visit = |replica: &dyn RaftReplica<B>| {
             let mut driver = replica.driver().borrow_mut();

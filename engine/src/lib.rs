@@ -50,6 +50,7 @@ pub use partition_name::PartitionName;
 pub use raft_replica::{CatchUpSource, Peers, Records, ResponseFuture};
 pub use retention::{HoldReason, RetentionStatus};
 pub use shard::{
-    Inspected, NodeContact, ReplicaLag, Shard, ShardConfig, ShardStatus, StableRead, batch_bytes_max, inspect,
+    Inspected, NodeContact, PeerEvents, ReplicaLag, Shard, ShardConfig, ShardStatus, StableRead,
+    batch_bytes_max, inspect,
 };
 pub use share_partitions::{AcquireLimits, AcquireResult, DeadLetterRange};

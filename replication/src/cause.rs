@@ -21,6 +21,8 @@ pub enum LeaderChangeCause {
     /// The leader transferred its leadership. Only the old leader knows the reason, which is one of those
     /// below.
     Transfer,
+    /// The target of a leadership transfer did not take over.
+    FailedTransfer,
     /// The partition returned to its preferred leader.
     PreferredLeader,
     /// The leader's replica is being reassigned, or has lost its vote.
@@ -35,6 +37,8 @@ pub enum LeaderChangeCause {
     DiskFull,
     /// The leader's disk is slow or hung.
     SlowDisk,
+    /// The link between the controller or coordinator and another node is down.
+    LinkDown,
     /// The leader cannot reach the object store.
     NoStore,
     /// The leader's records are missing or corrupt.
@@ -53,6 +57,7 @@ impl LeaderChangeCause {
             LeaderChangeCause::NewerTerm => "newer leader epoch",
             LeaderChangeCause::ForcedReconfiguration => "forced reconfiguration",
             LeaderChangeCause::Transfer => "leadership transfer",
+            LeaderChangeCause::FailedTransfer => "failed leadership transfer",
             LeaderChangeCause::PreferredLeader => "preferred leader election",
             LeaderChangeCause::Reassignment => "reassignment",
             LeaderChangeCause::Drain => "node draining",
@@ -60,6 +65,7 @@ impl LeaderChangeCause {
             LeaderChangeCause::Shutdown => "node shutdown",
             LeaderChangeCause::DiskFull => "disk full",
             LeaderChangeCause::SlowDisk => "slow disk",
+            LeaderChangeCause::LinkDown => "link down",
             LeaderChangeCause::NoStore => "object store unreachable",
             LeaderChangeCause::MissingRecords => "missing or corrupt records",
         }

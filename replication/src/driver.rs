@@ -5,12 +5,15 @@ mod conf;
 mod early_apply;
 mod hints;
 mod input;
+mod lease;
 mod lost_tail;
 mod members;
 mod output;
+mod promise;
 mod propose;
 mod quiesce;
 mod receipts;
+mod stamp;
 
 use crate::cause::LeaderChangeCause;
 use crate::conf::Conf;
@@ -22,12 +25,16 @@ use crate::log_view::LogView;
 use crate::ready::Write;
 use crate::state::{Restored, SnapshotPoint};
 pub use hints::Hints;
+use lease::Lease;
 use members::Responses;
 pub use members::{Candidacy, Members};
+use promise::Promise;
+pub use promise::Renewals;
 pub use quiesce::Liveness;
 use quiesce::Quiescence;
 use raft::{RawNode, StateRole};
 use receipts::Receipts;
+pub(crate) use stamp::Stamp;
 
 /// The static configuration of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,6 +132,8 @@ pub struct Driver {
     /// Snapshots in flight: the receiver and the send time.
     snapshots: Vec<(ReplicaId, u64)>,
     responses: Responses,
+    lease: Lease,
+    promise: Promise,
     hints: Hints,
     sends_receipts: bool,
     receipts: Receipts,
@@ -176,6 +185,8 @@ impl Driver {
             candidacy: Candidacy::default(),
             snapshots: Vec::new(),
             responses: Responses::default(),
+            lease: Lease::default(),
+            promise: Promise::default(),
             sends_receipts: false,
             receipts: Receipts::default(),
             quiesce: None,

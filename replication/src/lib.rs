@@ -58,7 +58,7 @@ pub use change::{ConfChange, Leave, ProposeError, Role};
 pub use codec::MessageError;
 pub use conf::{Conf, ConfError};
 pub use counters::Counters;
-pub use driver::{Candidacy, Config, Driver, Hints, Liveness, Members};
+pub use driver::{Candidacy, Config, Driver, Hints, Liveness, Members, Renewals};
 pub use entry::{Entry, EntryKind};
 pub use ids::{Index, ReplicaId, Term};
 pub use log_view::Fetch;

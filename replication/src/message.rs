@@ -1,7 +1,7 @@
 //! A message between two replicas of a Raft group. Its contents are opaque to the caller. It is never parsed
 //! from network bytes with protobuf.
 
-use crate::driver::Liveness;
+use crate::driver::{Liveness, Stamp};
 use crate::entry::{EntryKind, kind_of};
 use crate::ids::{ReplicaId, Term};
 use crate::log_view::snapshot_of;
@@ -179,6 +179,27 @@ impl Message {
         )
     }
 
+    /// Whether only a leader sends this kind of message, and a follower restarts its election timer at it.
+    pub(crate) fn is_from_leader(&self) -> bool {
+        matches!(self.kind(), MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot)
+    }
+
+    /// Whether it shows that its sender follows the receiver. A rejection may only report a newer term or a
+    /// lost tail.
+    pub(crate) fn confirms_leader(&self) -> bool {
+        matches!(self.kind(), MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse)
+            && !self.0.reject
+    }
+
+    /// The stamp of a leader's message or its confirmation. It is in a field that Raft reads only in elections.
+    pub(crate) fn stamp(&self) -> Stamp {
+        Stamp(self.0.commit_term as u32)
+    }
+
+    pub(crate) fn set_stamp(&mut self, stamp: Stamp) {
+        self.0.commit_term = stamp.0.into();
+    }
+
     /// Whether it is an append or a snapshot. A Raft group's messages of this kind should arrive in order,
     /// because the receiver rejects one that overtakes another.
     pub fn carries_log(&self) -> bool {
@@ -195,11 +216,7 @@ impl Message {
 
     /// The term in which the sender leads, if only a leader sends this kind of message.
     pub fn leader_term(&self) -> Option<Term> {
-        let leads = matches!(
-            self.kind(),
-            MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
-        );
-        self.durable_term().filter(|_| leads)
+        self.durable_term().filter(|_| self.is_from_leader())
     }
 
     /// The term of the vote that this message grants, if any. The vote must be durable on the sender.

@@ -3,7 +3,9 @@
 use crate::metadata::{LeaderPolicy, MetadataView, NodeState};
 use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
+use flumen_model::NodeId;
 use flumen_replication::{Driver, LeaderChangeCause, ReplicaId};
+use std::collections::BTreeSet;
 
 /// A Raft group accepts no appends while its next leader catches up, so that may lag by only this many
 /// entries.
@@ -13,6 +15,7 @@ const LAG_ENTRIES_MAX: u64 = 4096;
 /// so it cannot circle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Penalty {
+    is_cut_off: bool,
     is_in_maintenance: bool,
     is_slow: bool,
     lacks_store: bool,
@@ -24,11 +27,17 @@ pub(crate) struct Penalty {
 pub(crate) struct Ranking<'a> {
     view: &'a MetadataView,
     policy: LeaderPolicy<'a>,
+    cut_off: Option<&'a BTreeSet<NodeId>>,
 }
 
 impl<'a> Ranking<'a> {
     pub(crate) fn of(view: &'a MetadataView) -> Ranking<'a> {
-        Ranking { view, policy: LeaderPolicy::of(view) }
+        Ranking { view, policy: LeaderPolicy::of(view), cut_off: None }
+    }
+
+    /// Ranks these nodes last for the internal Raft groups.
+    pub(super) fn avoiding(self, cut_off: &'a BTreeSet<NodeId>) -> Ranking<'a> {
+        Ranking { cut_off: Some(cut_off), ..self }
     }
 
     pub(crate) fn penalty<B: IoBackend>(
@@ -39,6 +48,9 @@ impl<'a> Ranking<'a> {
     ) -> Penalty {
         let node = replica.location_of(id).map(|(node, _)| node).unwrap_or_default();
         Penalty {
+            is_cut_off: driver.is_leader()
+                && replica.log().raft_group().is_state()
+                && self.cut_off.is_some_and(|nodes| nodes.contains(&node)),
             is_in_maintenance: self.policy.is_in_maintenance(node),
             // Followers do not know each other's drives, and must agree on the campaign order.
             is_slow: driver.is_leader() && driver.hints().is_slow(id),
@@ -83,6 +95,7 @@ impl<'a> Ranking<'a> {
         let own = self.penalty(replica, driver, driver.id());
         let cause = match own {
             _ if own < theirs || (own == theirs && (Some(next) != preferred || lag > 0)) => return None,
+            Penalty { is_cut_off: true, .. } if !theirs.is_cut_off => LeaderChangeCause::LinkDown,
             Penalty { is_in_maintenance: true, .. } if !theirs.is_in_maintenance => {
                 LeaderChangeCause::Maintenance
             }

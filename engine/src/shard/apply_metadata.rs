@@ -330,7 +330,9 @@ impl<B: IoBackend> Shard<B> {
             broadcasts_commit: raft_group.is_state(),
             ..Config::new(replica, self.seed ^ raft_group.0)
         };
+        let has_had_leader = restored.start.index > Index(1) || restored.hard_state.term > restored.start.term;
         let mut driver = Driver::new(config, restored);
+        driver.set_promise_unknown(has_had_leader && !driver.is_sole_voter());
         if driver.is_sole_voter() {
             driver.campaign(0);
         }

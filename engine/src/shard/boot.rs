@@ -186,6 +186,7 @@ impl<B: IoBackend> Shard<B> {
             time: Rc::new(ShardTime::new(backend.clone(), &limits)),
         });
         let shard = Shard {
+            clock: RaftClock::new(backend.now()),
             settings: super::settings::LiveSettings::new(&limits),
             drive: DriveMonitor::new(Duration::from_millis(limits.slow_drive_ms_min)),
             activity: super::activity::ActivityState::new(backend.now(), backend.wall_ms()),
@@ -209,7 +210,6 @@ impl<B: IoBackend> Shard<B> {
             led_elsewhere: RefCell::default(),
             peers: RefCell::default(),
             leadership_updates: LeadershipUpdates::default(),
-            clock: RaftClock::default(),
             reconfigurations: RefCell::default(),
             heartbeats: Cell::new(0),
             liveness: PeerLiveness::default(),

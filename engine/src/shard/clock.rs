@@ -4,7 +4,6 @@
 
 use super::Shard;
 use super::disk_health::DiskState;
-use super::liveness::NodeContact;
 use super::quiescence::{Action, QuiescenceRules, SETTLE_TICKS};
 use crate::leader_election::Ranking;
 use crate::raft_replica::RaftReplica;
@@ -37,12 +36,15 @@ const CAMPAIGN_RETRY_TICKS: u64 = 5;
 const CAMPAIGN_STAGGER_TICKS: u64 = 10;
 /// A replica that is missing records campaigns only after this long without a leader.
 const INCOMPLETE_CAMPAIGN_DELAY_TICKS: u64 = 400;
+/// A lease that rests on the previous process has ended this long after a start.
+const RESTART_TICKS: u64 = 90;
 /// The interval at which a leader that should not lead tries to transfer its leadership.
 const TRANSFER_INTERVAL_TICKS: u64 = 100;
 
 /// The Raft timers of one shard.
 #[derive(Default)]
 pub(super) struct RaftClock {
+    started_at: u64,
     /// The timers of the Raft groups that are being ticked.
     pub(super) timers: RefCell<Vec<RaftTimer>>,
     /// The timers of quiesced Raft groups.
@@ -58,6 +60,10 @@ pub(super) struct RaftClock {
 }
 
 impl RaftClock {
+    pub(super) fn new(now: Mono) -> RaftClock {
+        RaftClock { started_at: ticks_of(now), ..RaftClock::default() }
+    }
+
     /// Whether the shard has any Raft timers.
     pub(super) fn is_running(&self) -> bool {
         self.awake_at.get().is_some()
@@ -149,19 +155,6 @@ impl<B: IoBackend> Shard<B> {
         self.clock.timers_changed.notify_one();
     }
 
-    /// Reports what the heartbeats have shown of another node.
-    pub fn on_node_alive(&self, node: NodeId, contact: NodeContact) {
-        // A new heartbeat must not hide a gap before it, in which the followers may have elected another
-        // leader.
-        self.detect_pause();
-        if self.liveness.expire(self.now_ticks()) {
-            self.wake_all();
-        }
-        let heard_at = ticks_of(contact.heard_at);
-        let confirmed_at = contact.confirmed_at.map(ticks_of);
-        self.liveness.record_node(node, heard_at, confirmed_at, self.now_ticks());
-    }
-
     /// Removes a Raft group's timer. It may return with a new replica.
     pub(super) fn stop_timer(&self, raft_group: RaftGroupId) {
         self.clock.ticking.borrow_mut().remove(&raft_group);
@@ -185,8 +178,8 @@ impl<B: IoBackend> Shard<B> {
             self.clock.awake_at.get().filter(|at| now_ticks - at >= PAUSE_TICKS).unwrap_or(now_ticks);
         timer.next_at = now_ticks;
         if let Some(driver) = driver {
-            if timer.parked_on == Some(Liveness::NodeHeartbeats) {
-                self.quiescence(replica, ticked_at).renew_lease(driver, ticked_at - timer.ticked_at);
+            if let Some(basis) = timer.parked_on {
+                self.quiescence(replica, ticked_at).renew_lease(driver, basis, ticked_at - timer.ticked_at);
             }
             // An append is normally complete by then.
             timer.next_at = if driver.is_quiesced() { now_ticks } else { next_batch(now_ticks) };
@@ -331,7 +324,9 @@ impl<B: IoBackend> Shard<B> {
             driver.hints_mut().set_full(is_full);
             driver.set_candidacy(candidacy);
             timer.note_changes(driver, now_ticks);
-            match self.quiescence(replica, now_ticks).apply(driver, timer, ticks) {
+            let rules = self.quiescence(replica, now_ticks);
+            rules.review_promises(driver, now_ticks < self.clock.started_at + RESTART_TICKS);
+            match rules.apply(driver, timer, ticks) {
                 Action::Tick => (0..ticks).for_each(|_| driver.tick(now_ticks)),
                 Action::Skip => {}
                 Action::Park => {
@@ -399,7 +394,7 @@ fn next_batch(now_ticks: u64) -> u64 {
     (now_ticks + 1).next_multiple_of(BATCH_TICKS)
 }
 
-fn ticks_of(time: Mono) -> u64 {
+pub(super) fn ticks_of(time: Mono) -> u64 {
     time.0 / TICK.as_nanos() as u64
 }
 

@@ -45,7 +45,7 @@ pub(super) struct DiskHealth {
     hung_at: Cell<Option<Mono>>,
     /// When each recent slow write began, and when it was last seen in flight.
     slow: RefCell<VecDeque<(Mono, Mono)>>,
-    reported: Cell<(DiskState, bool)>,
+    reported: Cell<(DiskState, bool, bool)>,
 }
 
 impl DiskHealth {
@@ -113,7 +113,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// Whether the disk's state has changed since the last call.
     pub(super) fn has_disk_changed(&self) -> bool {
-        let now = (self.disk(), self.has_free_space());
+        let now = (self.disk(), self.has_free_space(), self.log.is_full());
         self.disk_health.reported.replace(now) != now
     }
 

@@ -4,6 +4,7 @@
 
 use flumen_io::Mono;
 use flumen_model::{NodeId, RaftGroupId, ShardId};
+use flumen_replication::Renewals;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +29,8 @@ pub struct NodeContact {
     /// When all its shards last ran, and it heard this node. That can be too late by the heartbeats'
     /// interval.
     pub confirmed_at: Option<Mono>,
+    /// When the last heartbeat arrived whose token this node returns. That renews the leases of its leaders.
+    pub echoed_at: Option<Mono>,
 }
 
 /// The time of a sign of life.
@@ -53,9 +56,14 @@ impl Sign {
 #[derive(Debug, Default)]
 pub(super) struct PeerLiveness {
     last_seen: RefCell<BTreeMap<ShardAddress, Sign>>,
-    /// The two times of [`NodeContact`].
+    /// When a shard has last heard this one, by the responses to an awake leader here.
+    answered: RefCell<BTreeMap<ShardAddress, u64>>,
+    /// The times of [`NodeContact`].
     heard: RefCell<BTreeMap<NodeId, u64>>,
     confirmed: RefCell<BTreeMap<NodeId, Sign>>,
+    echoed: RefCell<BTreeMap<NodeId, u64>>,
+    /// The nodes whose tokens this node must stop returning.
+    revocations: RefCell<BTreeSet<NodeId>>,
     /// Per remote shard, the Raft group led here that stays awake for all with a member there.
     sentinels: RefCell<BTreeMap<ShardAddress, (RaftGroupId, u64)>>,
     /// The nodes that have exited or fallen silent, until anything arrives from them.
@@ -79,7 +87,7 @@ impl PeerLiveness {
     /// Records the exit of a node's process. Only heartbeats show a return for certain, so other nodes never
     /// count as down.
     pub(super) fn record_exit(&self, node: NodeId) {
-        self.down.borrow_mut().extend(self.heard.borrow().contains_key(&node).then_some(node));
+        self.down.borrow_mut().extend(self.expects_heartbeats(node).then_some(node));
     }
 
     pub(super) fn is_down(&self, node: NodeId) -> bool {
@@ -98,6 +106,33 @@ impl PeerLiveness {
         let sign =
             confirmed_at.map(|at| Sign { at, is_valid: true }).filter(|sign| sign.is_recent(now_ticks));
         self.confirmed.borrow_mut().extend(sign.map(|sign| (node, sign)));
+    }
+
+    pub(super) fn record_echo(&self, node: NodeId, at: u64) {
+        self.echoed.borrow_mut().insert(node, at);
+    }
+
+    /// The ticks since this node and this shard last renewed the leases of the leaders on a remote shard.
+    pub(super) fn renewals(&self, place: ShardAddress, now_ticks: u64) -> Renewals {
+        let age = |at: Option<u64>| at.map_or(u64::MAX, |at| now_ticks.saturating_sub(at));
+        Renewals {
+            by_node: age(self.echoed.borrow().get(&place.0).copied()),
+            by_shard: age(self.last_seen.borrow().get(&place).map(|sign| sign.at)),
+        }
+    }
+
+    /// Asks the node's heartbeats to stop standing in for the Raft groups that it shares with another node.
+    pub(super) fn request_revocation(&self, node: NodeId) {
+        self.revocations.borrow_mut().insert(node);
+    }
+
+    pub(super) fn take_revocation(&self, node: NodeId) -> bool {
+        self.revocations.borrow_mut().remove(&node)
+    }
+
+    /// Whether this node exchanges heartbeats with another one, or expects to.
+    pub(super) fn expects_heartbeats(&self, node: NodeId) -> bool {
+        self.heard.borrow().contains_key(&node)
     }
 
     pub(super) fn forget_node(&self, node: NodeId) {
@@ -123,6 +158,11 @@ impl PeerLiveness {
             .map_or(u64::MAX, |sign| now_ticks.saturating_sub(sign.at) + HEARTBEAT_TICKS)
     }
 
+    /// A remote shard has heard this one at most so many ticks ago.
+    pub(super) fn unanswered_for(&self, place: ShardAddress, now_ticks: u64) -> u64 {
+        self.answered.borrow().get(&place).map_or(u64::MAX, |at| now_ticks.saturating_sub(*at))
+    }
+
     /// When anything last arrived from a shard, or a heartbeat from its node.
     pub(super) fn heard_at(&self, place: ShardAddress) -> u64 {
         let message = self.last_seen.borrow().get(&place).map(|sign| sign.at);
@@ -135,7 +175,7 @@ impl PeerLiveness {
         let mut last_seen = self.last_seen.borrow_mut();
         let mut sentinels = self.sentinels.borrow_mut();
         let all = sentinels.len();
-        sentinels.retain(|_, (_, at)| now_ticks.saturating_sub(*at) <= SENTINEL_TIMEOUT_TICKS);
+        sentinels.retain(|place, (_, at)| self.is_sentinel_current(*place, *at, now_ticks));
         let mut has_lapsed = sentinels.len() < all;
         for (node, sign) in self.confirmed.borrow_mut().iter_mut() {
             if sign.expire(now_ticks) {
@@ -158,9 +198,18 @@ impl PeerLiveness {
         has_lapsed | self.has_any_returned.take()
     }
 
-    /// Makes an awake Raft group led here the sentinel for a shard, unless another one is.
-    pub(super) fn claim_sentinel(&self, place: ShardAddress, raft_group: RaftGroupId, now_ticks: u64) {
-        if !self.has_other_sentinel(place, raft_group, now_ticks) {
+    /// Records that a shard has heard an awake Raft group led here, and makes that its sentinel, unless another
+    /// one is.
+    pub(super) fn claim_sentinel(
+        &self,
+        place: ShardAddress,
+        raft_group: RaftGroupId,
+        heard_at: u64,
+        now_ticks: u64,
+    ) {
+        self.answered.borrow_mut().entry(place).and_modify(|at| *at = heard_at.max(*at)).or_insert(heard_at);
+        let is_recent = now_ticks.saturating_sub(heard_at) <= SILENCE_TIMEOUT_TICKS;
+        if is_recent && !self.has_other_sentinel(place, raft_group, now_ticks) {
             self.sentinels.borrow_mut().insert(place, (raft_group, now_ticks));
         }
     }
@@ -172,10 +221,14 @@ impl PeerLiveness {
         raft_group: RaftGroupId,
         now_ticks: u64,
     ) -> bool {
-        let sentinels = self.sentinels.borrow().get(&place).copied();
-        sentinels.is_some_and(|(by, at)| {
-            by != raft_group && now_ticks.saturating_sub(at) <= SENTINEL_TIMEOUT_TICKS
-        })
+        let sentinel = self.sentinels.borrow().get(&place).copied();
+        sentinel.is_some_and(|(by, at)| by != raft_group && self.is_sentinel_current(place, at, now_ticks))
+    }
+
+    /// A sentinel must be awake, and its shard must hear it: messages from there show only the other direction.
+    fn is_sentinel_current(&self, place: ShardAddress, awake_at: u64, now_ticks: u64) -> bool {
+        now_ticks.saturating_sub(awake_at) <= SENTINEL_TIMEOUT_TICKS
+            && self.unanswered_for(place, now_ticks) <= SILENCE_TIMEOUT_TICKS
     }
 }
 
@@ -201,18 +254,29 @@ mod tests {
         let liveness = PeerLiveness::default();
         let first = RaftGroupId(70);
         let second = RaftGroupId(71);
-        liveness.claim_sentinel(THERE, first, 100);
-        liveness.claim_sentinel(THERE, second, 101);
+        liveness.claim_sentinel(THERE, first, 100, 100);
+        liveness.claim_sentinel(THERE, second, 101, 101);
         assert!(
             liveness.has_other_sentinel(THERE, second, 101)
                 && !liveness.has_other_sentinel(THERE, first, 101),
             "one is enough"
         );
-        liveness.claim_sentinel(THERE, first, 115);
+        liveness.claim_sentinel(THERE, first, 115, 115);
         assert!(liveness.has_other_sentinel(THERE, second, 115 + SENTINEL_TIMEOUT_TICKS));
         assert!(!liveness.has_other_sentinel(THERE, second, 116 + SENTINEL_TIMEOUT_TICKS));
-        liveness.claim_sentinel(THERE, second, 116 + SENTINEL_TIMEOUT_TICKS);
+        liveness.claim_sentinel(THERE, second, 116 + SENTINEL_TIMEOUT_TICKS, 116 + SENTINEL_TIMEOUT_TICKS);
         assert!(liveness.has_other_sentinel(THERE, first, 117 + SENTINEL_TIMEOUT_TICKS));
+    }
+
+    #[test]
+    fn a_sentinel_lapses_when_its_shard_no_longer_hears_it() {
+        let liveness = PeerLiveness::default();
+        for now in (100..=150).step_by(5) {
+            liveness.record_message(THERE, now);
+            liveness.claim_sentinel(THERE, RaftGroupId(70), 100, now);
+            assert!(!liveness.expire(now));
+        }
+        assert!(liveness.expire(151) && !liveness.has_other_sentinel(THERE, RaftGroupId(71), 151));
     }
 
     #[test]
@@ -225,7 +289,12 @@ mod tests {
                 && !liveness.is_alive(THERE, 101 + SILENCE_TIMEOUT_TICKS)
         );
         assert!(!liveness.is_alive((NodeId(2), ShardId(0)), 100));
-        liveness.claim_sentinel(THERE, RaftGroupId(70), 100 + SILENCE_TIMEOUT_TICKS);
+        liveness.claim_sentinel(
+            THERE,
+            RaftGroupId(70),
+            100 + SILENCE_TIMEOUT_TICKS,
+            100 + SILENCE_TIMEOUT_TICKS,
+        );
         assert!(!liveness.expire(100 + SILENCE_TIMEOUT_TICKS));
         assert!(
             liveness.expire(101 + SILENCE_TIMEOUT_TICKS) && !liveness.expire(101 + SILENCE_TIMEOUT_TICKS),

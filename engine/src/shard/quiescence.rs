@@ -2,9 +2,9 @@
 //!
 //! With node heartbeats, a leader quiesces as soon as all replicas have its log. Its lease then counts from
 //! the last heartbeat that a follower's node has echoed, and a follower's election timeout from no earlier
-//! than that one's arrival. It leaves out a minority whose nodes are down, and wakes when one of them
-//! returns. Without node heartbeats, it waits until it is idle, and relies on a sentinel; see
-//! [`PeerLiveness`].
+//! than that one's arrival, until the leader releases it. It leaves out a minority whose nodes are down, and
+//! wakes when one of them returns. Without node heartbeats, it waits until it is idle, and relies on a
+//! sentinel; see [`PeerLiveness`].
 
 use super::clock::{BATCH_TICKS, RaftTimer};
 use super::liveness::{PeerLiveness, ShardAddress};
@@ -56,8 +56,7 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
         let was_parked = timer.parked_on.take().is_some();
         self.note_down(driver);
         let action = match (driver.is_leader(), driver.quiescence()) {
-            (false, None) => Action::Tick,
-            (false, Some(_)) => self.follow(driver, timer),
+            (false, _) => self.follow(driver, timer, ticks),
             (true, None) if (was_parked || unchanged_for > 0) && self.quiesce_now(driver) => {
                 driver.skip_ticks(ticks, |_| u64::MAX);
                 Action::Skip
@@ -69,17 +68,18 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
                 Action::Tick
             }
             (true, Some(basis)) => {
-                // An absent member's campaigns would wake a follower of an earlier release, which never
-                // confirms.
-                let is_announced = driver.have_all_quiesced()
+                // A follower of an earlier release never confirms, and an absent member's campaigns would wake
+                // it.
+                let is_confirmed = driver.have_all_quiesced()
                     || (unchanged_for >= PARK_AFTER_TICKS && driver.members().all_have_log());
+                let is_announced = is_confirmed && driver.members().are_followers_bound();
                 let action = match basis {
                     Liveness::NodeHeartbeats if !is_announced && unchanged_for < CONFIRMATION_TICKS => {
                         driver.skip_ticks(ticks, |_| u64::MAX);
                         Some(Action::Skip)
                     }
                     Liveness::NodeHeartbeats => self.lead_on_heartbeats(driver, is_announced, ticks),
-                    Liveness::Sentinel => self.lead_on_sentinel(driver, is_announced),
+                    Liveness::Sentinel => self.lead_on_sentinel(driver, is_announced, ticks),
                 };
                 action.unwrap_or_else(|| {
                     timer.ends_since = self.now_ticks;
@@ -108,28 +108,57 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
         others(driver).all(|id| self.has_heartbeats(id)) && driver.quiesce(Liveness::NodeHeartbeats)
     }
 
-    /// Lets node heartbeats stand in for the responses that a leader has not requested during some ticks.
-    pub(super) fn renew_lease(&self, driver: &mut Driver, ticks: u64) {
+    /// Lets node heartbeats or sentinels stand in for the responses that a leader has not requested during
+    /// some ticks.
+    pub(super) fn renew_lease(&self, driver: &mut Driver, basis: Liveness, ticks: u64) {
         driver.skip_ticks(ticks, |id| {
-            let place = self.replica.location_of(id);
-            place.map_or(u64::MAX, |(node, _)| self.liveness.unconfirmed_for(node, self.now_ticks))
+            let Some(place) = self.replica.location_of(id) else { return u64::MAX };
+            let by_node = self.liveness.unconfirmed_for(place.0, self.now_ticks);
+            match basis {
+                Liveness::NodeHeartbeats => by_node,
+                Liveness::Sentinel => by_node.min(self.liveness.unanswered_for(place, self.now_ticks)),
+            }
         });
     }
 
-    /// A follower stays parked while its leader's shard is alive.
-    fn follow(&self, driver: &mut Driver, timer: &RaftTimer) -> Action {
+    /// A quiesced follower stays parked while its leader's shard is alive. Any follower whose leader may be
+    /// quiesced keeps its promise.
+    fn follow(&self, driver: &mut Driver, timer: &RaftTimer, ticks: u64) -> Action {
         let Some(place) = driver.leader().and_then(|id| self.replica.location_of(id)) else {
             return Action::Tick;
         };
-        if self.liveness.is_alive(place, self.now_ticks) {
-            driver.reset_election_timer();
-            return if driver.report_changed_state() { Action::Skip } else { Action::Park };
+        if driver.is_quiesced() {
+            if self.liveness.is_alive(place, self.now_ticks) {
+                driver.reset_election_timer();
+                return if driver.report_changed_state() { Action::Skip } else { Action::Park };
+            }
+            let heard_at = self.liveness.heard_at(place);
+            if heard_at < timer.ends_since + ACTIVE_TICKS && !self.was_paused {
+                driver.note_leader_silence(self.now_ticks - heard_at);
+            }
         }
-        let heard_at = self.liveness.heard_at(place);
-        if heard_at < timer.ends_since + ACTIVE_TICKS && !self.was_paused {
-            driver.note_leader_silence(self.now_ticks - heard_at);
+        if driver.is_bound() && driver.keep_promise(ticks, self.liveness.renewals(place, self.now_ticks)) {
+            self.liveness.request_revocation(place.0);
         }
         Action::Tick
+    }
+
+    /// Updates what a replica's role change or restart means for the other members.
+    pub(super) fn review_promises(&self, driver: &mut Driver, has_just_started: bool) {
+        let nodes = |driver: &Driver| {
+            Vec::from_iter(others(driver).filter_map(|id| Some(self.replica.location_of(id)?.0)))
+        };
+        if driver.take_abandoned_followers() {
+            nodes(driver).into_iter().for_each(|node| self.liveness.request_revocation(node));
+        }
+        if driver.is_promise_unknown() {
+            // A node that reaches this process has lost its connection to the previous one, and its leaders
+            // have then forgotten that one's promises.
+            let nodes = nodes(driver);
+            let have_all_noticed = nodes.len() == others(driver).count()
+                && nodes.iter().all(|node| self.liveness.has_heartbeats(*node, self.now_ticks));
+            driver.set_promise_unknown(has_just_started && !have_all_noticed);
+        }
     }
 
     /// `None` if the leader must wake. It waits for a silent minority until that could campaign, so that a
@@ -141,20 +170,24 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
             is_announced && (2 * (silent + absent) < driver.conf().voters.len() || self.was_paused);
         if (silent > 0 && !may_wait)
             || !driver.is_quiet()
-            || !driver.members().are_followers_bound(ticks + BATCH_TICKS)
+            || !driver.members().will_followers_wait(ticks + BATCH_TICKS)
         {
             return None;
         } else if !is_announced {
             return Some(Action::Tick);
         }
-        self.renew_lease(driver, ticks);
+        self.renew_lease(driver, Liveness::NodeHeartbeats, ticks);
         Some(if silent == 0 { Action::Park } else { Action::Skip })
     }
 
     /// `None` if the leader must wake.
-    fn lead_on_sentinel(&self, driver: &mut Driver, is_announced: bool) -> Option<Action> {
+    fn lead_on_sentinel(&self, driver: &mut Driver, is_announced: bool, ticks: u64) -> Option<Action> {
         if driver.is_quiet() && self.is_monitored(driver) {
-            return Some(if is_announced { Action::Park } else { Action::Tick });
+            if !is_announced {
+                return Some(Action::Tick);
+            }
+            self.renew_lease(driver, Liveness::Sentinel, ticks);
+            return Some(Action::Park);
         }
         let is_silent = |id: &ReplicaId| {
             !self.replica.location_of(*id).is_some_and(|place| self.liveness.is_alive(place, self.now_ticks))
@@ -181,8 +214,11 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
         let QuiescenceRules { replica, liveness, now_ticks, .. } = *self;
         let has_sentinel = |id: ReplicaId, place: ShardAddress| {
             let raft_group = replica.log().raft_group();
-            if driver.members().responsive().any(|responsive| responsive == id) {
-                liveness.claim_sentinel(place, raft_group, now_ticks);
+            // Only a leader that requests responses has evidence of its own.
+            if let Some(ticks) = driver.members().unconfirmed_for(id).filter(|_| !driver.is_quiesced()) {
+                // The driver has not got the ticks of the current batch yet.
+                let heard_at = now_ticks.saturating_sub(ticks + BATCH_TICKS);
+                liveness.claim_sentinel(place, raft_group, heard_at, now_ticks);
             }
             liveness.is_alive(place, now_ticks) && liveness.has_other_sentinel(place, raft_group, now_ticks)
         };

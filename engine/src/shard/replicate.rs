@@ -13,7 +13,7 @@ use flumen_io::IoBackend;
 use flumen_log::RaftGroupLog;
 use flumen_log::journal::frame_bytes;
 use flumen_model::batch::BatchView;
-use flumen_model::{Error, NodeId, Offset, RaftGroupId, Result, ShardId};
+use flumen_model::{Error, Offset, RaftGroupId, Result};
 use flumen_replication::{Driver, Entry, EntryKind, Message, Ready, ReplicaId, Term};
 use smallvec::SmallVec;
 use std::rc::Rc;
@@ -107,48 +107,6 @@ impl<B: IoBackend> Shard<B> {
             }
             self.mark_dirty(replica);
         });
-    }
-
-    /// Reports that messages in flight to a remote shard may be lost.
-    pub fn on_link_down(&self, node: NodeId, shard: ShardId) {
-        self.disconnect(node, Some(shard));
-    }
-
-    /// Reports that the link for a node's heartbeats broke. The node may have restarted, which the closed
-    /// links of idle partitions would not show.
-    pub fn on_heartbeat_link_down(&self, node: NodeId) {
-        self.liveness.forget_node(node);
-        self.disconnect(node, None);
-    }
-
-    fn disconnect(&self, node: NodeId, shard: Option<ShardId>) {
-        // Each attempt to reconnect ends here, and no quiesced Raft group relies on a node that is down.
-        if !self.liveness.is_down(node) {
-            self.wake_all();
-        }
-        let is_affected =
-            |place: (NodeId, ShardId)| place.0 == node && shard.is_none_or(|shard| place.1 == shard);
-        let raft_groups: Vec<RaftGroupId> =
-            self.clock.timers.borrow().iter().map(|timer| timer.raft_group).collect();
-        for raft_group in raft_groups {
-            self.with_replica(raft_group, |replica| {
-                if let Some(driver) = replica.driver().borrow_mut().as_mut() {
-                    let all =
-                        Vec::from_iter(driver.conf().members().filter(|id| !driver.members().is_absent(*id)));
-                    let affected =
-                        all.into_iter().filter(|id| replica.location_of(*id).is_some_and(is_affected));
-                    for id in affected {
-                        if driver.is_leader() {
-                            driver.report_disconnected(id);
-                            driver.wake();
-                        } else if driver.leader() == Some(id) {
-                            // The leader may restart without knowing that it led.
-                            driver.wake();
-                        }
-                    }
-                }
-            });
-        }
     }
 
     /// Describes a Raft group's driver, for debugging.

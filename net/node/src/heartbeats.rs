@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -22,15 +22,31 @@ const ECHO_AGE_MAX: Duration = Duration::from_secs(1);
 /// The end of a longer silence is reported at once, because the shards are about to act on it.
 const SILENCE_MAX: Duration = Duration::from_millis(400);
 
+/// A revocation lasts this long after a shard's last request for it.
+const REVOCATION_TIME: Duration = Duration::from_millis(350);
+/// The echo of a node that renews no lease.
+const NO_ECHO: u64 = 0;
+const UPDATES_KEPT: usize = 64;
+
+/// One node's entry in an update.
+pub(crate) struct ContactUpdate {
+    node: NodeId,
+    contact: NodeContact,
+    /// A shard's response: this node must stop returning that one's tokens.
+    needs_revocation: AtomicBool,
+}
+
 /// What the first core has learned about other nodes.
 #[derive(Clone)]
 pub(crate) enum LivenessUpdate {
     Alive {
-        nodes: Arc<[(NodeId, NodeContact)]>,
+        nodes: Arc<[ContactUpdate]>,
         cores_done: Arc<AtomicUsize>,
         journals: Arc<[JournalProgress]>,
     },
     Disconnected(NodeId),
+    /// The node has stopped returning this node's tokens.
+    Revoked(NodeId),
     Exited(NodeId),
 }
 
@@ -41,12 +57,19 @@ impl LivenessUpdate {
             LivenessUpdate::Alive { nodes, cores_done, journals } => {
                 for shard in shards {
                     journals[usize::from(shard.id().0)].publish(shard);
-                    nodes.iter().for_each(|(node, contact)| shard.on_node_alive(*node, *contact));
+                    for one in nodes.iter() {
+                        if shard.peer_events().on_node_alive(one.node, one.contact) {
+                            one.needs_revocation.store(true, Ordering::Relaxed);
+                        }
+                    }
                 }
                 cores_done.fetch_add(1, Ordering::Relaxed);
             }
             LivenessUpdate::Disconnected(node) => {
-                shards.iter().for_each(|shard| shard.on_heartbeat_link_down(*node))
+                shards.iter().for_each(|shard| shard.peer_events().on_heartbeat_link_down(*node))
+            }
+            LivenessUpdate::Revoked(node) => {
+                shards.iter().for_each(|shard| shard.peer_events().on_heartbeats_revoked(*node))
             }
             LivenessUpdate::Exited(node) => shards.iter().for_each(|shard| shard.on_node_down(*node)),
         }
@@ -59,6 +82,10 @@ struct Peer {
     heard_at: Mono,
     /// When it was last known to hear this node.
     confirmed_at: Option<Mono>,
+    /// When `token` arrived.
+    echoed_at: Option<Mono>,
+    /// Until then, this node returns none of its tokens.
+    revoked_until: Mono,
 }
 
 pub(crate) struct NodeHeartbeats<B: IoBackend> {
@@ -69,6 +96,8 @@ pub(crate) struct NodeHeartbeats<B: IoBackend> {
     /// Added to the clock, so that the tokens of two processes differ.
     token_offset: u64,
     peers: RefCell<BTreeMap<NodeId, Peer>>,
+    /// The updates whose responses are not read yet.
+    published: RefCell<Vec<Arc<[ContactUpdate]>>>,
 }
 
 impl<B: IoBackend> NodeHeartbeats<B> {
@@ -87,6 +116,7 @@ impl<B: IoBackend> NodeHeartbeats<B> {
             cores,
             old_copies,
             peers: RefCell::default(),
+            published: RefCell::default(),
         })
     }
 
@@ -103,10 +133,27 @@ impl<B: IoBackend> NodeHeartbeats<B> {
                     break;
                 }
             }
+            self.start_revocations();
             for node in roster.peers() {
-                let echo = self.peers.borrow().get(&node).map_or(0, |peer| peer.token);
+                let echo = self.peers.borrow().get(&node).map_or(NO_ECHO, |peer| peer.token);
                 let positions = self.old_copies.message_for(node);
                 links.send_heartbeat(node, Heartbeat { token: self.token(), echo, positions });
+            }
+        }
+    }
+
+    /// Stops returning the tokens of the nodes that the shards have named. The leases of their leaders then
+    /// lapse, and the followers here become free to vote.
+    fn start_revocations(&self) {
+        let mut peers = self.peers.borrow_mut();
+        for update in self.published.take() {
+            for one in update.iter().filter(|one| one.needs_revocation.load(Ordering::Relaxed)) {
+                let Some(peer) = peers.get_mut(&one.node) else { continue };
+                if peer.token != NO_ECHO {
+                    tracing::debug!(node = one.node.0, "revoking the leases of a node's idle partitions");
+                }
+                peer.token = NO_ECHO;
+                peer.revoked_until = self.backend.now().plus(REVOCATION_TIME);
             }
         }
     }
@@ -129,9 +176,14 @@ impl<B: IoBackend> NodeHeartbeats<B> {
         self.old_copies.receive(node, &heartbeat.positions);
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(node).or_default();
-        peer.token = heartbeat.token;
         peer.heard_at = self.backend.now();
-        let was_silent = peer.confirmed_at.is_none_or(|at| peer.heard_at.since(at) > SILENCE_MAX);
+        let is_stale = |at: Option<Mono>| at.is_none_or(|at| peer.heard_at.since(at) > SILENCE_MAX);
+        let was_silent = is_stale(peer.confirmed_at) || is_stale(peer.echoed_at);
+        if peer.heard_at >= peer.revoked_until {
+            peer.token = heartbeat.token;
+            peer.echoed_at = Some(peer.heard_at);
+        }
+        let is_revoked = heartbeat.echo == NO_ECHO && peer.confirmed_at.take().is_some();
         // Only the echo counts: a leader must notice that its followers no longer hear it before they elect
         // another.
         let age = Duration::from_nanos(self.token().wrapping_sub(heartbeat.echo));
@@ -141,7 +193,9 @@ impl<B: IoBackend> NodeHeartbeats<B> {
             peer.confirmed_at = Some(Mono(self.backend.now().0.saturating_sub(late_ns)));
         }
         drop(peers);
-        if was_silent {
+        if is_revoked {
+            self.publish(&LivenessUpdate::Revoked(node));
+        } else if was_silent {
             self.publish_contacts();
         }
     }
@@ -149,9 +203,15 @@ impl<B: IoBackend> NodeHeartbeats<B> {
     /// Returns the number of cores that have taken the update.
     fn publish_contacts(&self) -> Arc<AtomicUsize> {
         let contact = |(node, peer): (&NodeId, &Peer)| {
-            (*node, NodeContact { heard_at: peer.heard_at, confirmed_at: peer.confirmed_at })
+            let Peer { heard_at, confirmed_at, echoed_at, .. } = *peer;
+            let contact = NodeContact { heard_at, confirmed_at, echoed_at };
+            ContactUpdate { node: *node, contact, needs_revocation: AtomicBool::new(false) }
         };
-        let nodes = self.peers.borrow().iter().map(contact).collect();
+        let nodes: Arc<[ContactUpdate]> = self.peers.borrow().iter().map(contact).collect();
+        let mut published = self.published.borrow_mut();
+        // While a core is stalled, this node sends no heartbeats anyway.
+        published.truncate(UPDATES_KEPT);
+        published.push(nodes.clone());
         let cores_done = Arc::<AtomicUsize>::default();
         let journals = self.old_copies.journals.clone();
         self.publish(&LivenessUpdate::Alive { nodes, cores_done: cores_done.clone(), journals });

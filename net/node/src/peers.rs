@@ -229,14 +229,14 @@ impl<B: IoBackend> LinkHandler for ShardInbound<B> {
     }
 
     fn on_disconnect(&self, node: NodeId, peer_shard: ShardId, _: bool) {
-        self.shard.upgrade().iter().for_each(|shard| shard.on_link_down(node, peer_shard));
+        self.shard.upgrade().iter().for_each(|shard| shard.peer_events().on_link_down(node, peer_shard));
         if peer_shard == ShardId(0) {
             self.heartbeats.iter().for_each(|heartbeats| heartbeats.on_disconnect(node));
         }
     }
 
     fn on_process_exit(&self, node: NodeId) {
-        self.shard.upgrade().iter().for_each(|shard| shard.on_node_down(node));
+        self.shard.upgrade().iter().for_each(|shard| shard.peer_events().on_connection_refused(node));
         self.heartbeats.iter().for_each(|heartbeats| heartbeats.on_process_exit(node));
     }
 

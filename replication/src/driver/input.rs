@@ -72,7 +72,7 @@ impl Driver {
         if !self.wants_campaign {
             return;
         }
-        if self.is_installing() || self.must_flush_first() {
+        if self.is_installing() || self.must_flush_first() || self.promise.is_unknown() {
             self.counters.elections_held += 1;
             return;
         }
@@ -124,6 +124,7 @@ impl Driver {
         let cause =
             if is_leader { LeaderChangeCause::LostQuorum } else { LeaderChangeCause::ElectionTimeout };
         self.record_cause(leader, cause);
+        self.campaign_after_failed_transfer();
         self.responses.advance(1, self.config.election_ticks, self.commit());
         if is_first_of_batch {
             self.expire_lost_snapshots();
@@ -139,12 +140,13 @@ impl Driver {
 
     /// Handles a message from another replica. It drops messages for other replicas, proposals (which are
     /// never forwarded), and everything while a snapshot is being written.
-    pub fn step(&mut self, mut message: Message) {
+    pub fn step(&mut self, message: Message) {
         let m = &message.0;
         if m.to != self.config.id.0
             || m.from == m.to
             || u32::try_from(m.term).is_err()
             || self.is_installing()
+            || self.breaks_promise(&message)
             || super::lost_tail::handle(self, m)
         {
             self.counters.messages_dropped += 1;
@@ -169,6 +171,12 @@ impl Driver {
                 }
                 self.adopt_term(m.term);
             }
+            MessageType::MsgRequestPreVoteResponse
+                if m.from == self.raw.raft.leader_id && m.term > self.raw.raft.term =>
+            {
+                // The response to a request to wake: the leader has stepped down.
+                self.forget_leader();
+            }
             MessageType::MsgTimeoutNow if self.candidacy != Candidacy::Willing => return,
             MessageType::MsgTimeoutNow
             | MessageType::MsgRequestVoteResponse
@@ -182,17 +190,34 @@ impl Driver {
         }
         if self.raw.raft.prs().get(m.from).is_some() {
             self.hints.record(&message);
-            self.responses.record(&message, self.config.election_ticks);
+            self.record_response(&message);
         }
+        self.step_raft(message);
+        self.record_cause(leader, cause);
+    }
+
+    /// Passes a message to Raft, and updates the promise and the quiescence by it.
+    fn step_raft(&mut self, mut message: Message) {
         let kind = message.kind();
+        let from = message.from();
         let mark = QuiescenceMark::of(&message);
+        let of_leader = message.is_from_leader().then(|| (message.0.term, message.stamp()));
         if message.is_heartbeat() {
             // Raft would mistake the context for a read index request.
             message.0.context = bytes::Bytes::new();
         }
-        // A response from a removed replica is an error to Raft, but harmless.
-        let _ = self.raw.step(*message.0);
-        self.record_cause(leader, cause);
+        // Raft would answer with batches, for which that follower has no space.
+        let is_skipped = kind == MessageType::MsgHeartbeatResponse
+            && message.0.term == self.raw.raft.term
+            && self.is_quiesced()
+            && self.members().is_left_behind(from);
+        if !is_skipped {
+            // A response from a removed replica is an error to Raft, but harmless.
+            let _ = self.raw.step(*message.0);
+        }
+        if let Some((term, stamp)) = of_leader.filter(|(term, _)| *term == self.raw.raft.term) {
+            self.promise.record(term, stamp, mark.is_some());
+        }
         self.update_quiescence(kind, mark);
     }
 
@@ -226,6 +251,7 @@ impl Driver {
     /// longer count.
     pub fn report_disconnected(&mut self, to: ReplicaId) {
         self.responses.forget(to);
+        self.lease.forget(to);
         self.receipts.forget(to);
         self.report_unreachable(to);
     }

@@ -23,7 +23,7 @@ pub enum Candidacy {
 /// When each member last responded, in ticks that this driver received or missed.
 #[derive(Debug, Default)]
 pub(super) struct Responses {
-    ticks: u64,
+    pub(super) ticks: u64,
     /// When the last missed ticks began. Responses that are read before `stale_until` may be that old.
     stale_since: u64,
     stale_until: u64,
@@ -45,9 +45,14 @@ impl Responses {
         self.last.retain(|(_, at, _)| ticks - at <= timeout_ticks as u64);
     }
 
+    /// The earliest time at which a message that is read now has arrived.
+    fn arrived_at(&self) -> u64 {
+        if self.ticks < self.stale_until { self.stale_since } else { self.ticks }
+    }
+
     /// Records an incoming message.
-    pub(super) fn record(&mut self, message: &Message, timeout_ticks: usize) {
-        let arrived = if self.ticks < self.stale_until { self.stale_since } else { self.ticks };
+    fn record(&mut self, message: &Message, timeout_ticks: usize) {
+        let arrived = self.arrived_at();
         if !message.is_response() || self.ticks - arrived >= timeout_ticks as u64 {
             return;
         }
@@ -78,6 +83,14 @@ impl Responses {
 }
 
 impl Driver {
+    /// Records what a member's message shows of its liveness and its promise.
+    pub(super) fn record_response(&mut self, message: &Message) {
+        self.responses.record(message, self.config.election_ticks);
+        if message.confirms_leader() && self.is_leader() && message.0.term == self.raw.raft.term {
+            self.lease.record(message, self.responses.ticks, self.responses.arrived_at());
+        }
+    }
+
     /// Reports that the caller was paused for this many ticks. That starts no election, but it ages the
     /// members' responses: they may have another leader by now.
     pub fn miss_ticks(&mut self, ticks: u64) {
@@ -87,10 +100,12 @@ impl Driver {
     }
 
     /// Accounts for ticks that a quiesced leader did not get. `silence` gives the ticks since a member's node
-    /// has last heard this one, which is as good as a response if the caller has seen no gap of an election
-    /// timeout.
+    /// or shard has last heard this one. For a member that is bound, that is as good as a response, if the
+    /// caller has seen no gap of an election timeout.
     pub fn skip_ticks(&mut self, ticks: u64, silence: impl Fn(ReplicaId) -> u64) {
         let now = self.responses.ticks + ticks;
+        let expired_before = self.responses.ticks.saturating_sub(self.config.election_ticks as u64);
+        self.lease.renew(expired_before, |id| now.saturating_sub(silence(id)));
         for (id, at, _) in &mut self.responses.last {
             *at = now.saturating_sub(silence(*id)).max(*at);
         }
@@ -114,13 +129,31 @@ impl Members<'_> {
         self.0.hints.down.contains(&id) && !self.0.responses.has(id)
     }
 
+    /// Whether a quiescence leaves a member out, because its disk is full and it has dropped out of the ISR.
+    pub(super) fn is_left_behind(self, id: ReplicaId) -> bool {
+        self.0.hints.is_full(id)
+            && self.0.responses.has(id)
+            && self.0.matched(id).is_some_and(|matched| matched < self.0.responses.marks.0)
+    }
+
+    /// The ticks since a follower has last heard this leader, at most.
+    pub fn unconfirmed_for(self, id: ReplicaId) -> Option<u64> {
+        self.0.lease.heard_at(id).map(|at| self.0.responses.ticks - at)
+    }
+
+    /// Whether every present follower has promised to keep to this leader's quiescence.
+    pub fn are_followers_bound(self) -> bool {
+        let mut members = self.0.conf().members();
+        members.all(|id| id == self.0.config.id || self.0.lease.is_bound(id) || self.is_absent(id))
+    }
+
     /// Whether this replica has quiesced with all members, which then have its whole log on their disks.
     pub fn all_have_log(self) -> bool {
         self.0.is_quiesced() && self.0.quiesce.is_some_and(|one| !one.is_partial)
     }
 
     /// Whether no present follower's election timeout can end within so many ticks, by its last response.
-    pub fn are_followers_bound(self, ticks: u64) -> bool {
+    pub fn will_followers_wait(self, ticks: u64) -> bool {
         let age_max = (self.0.config.election_ticks as u64).saturating_sub(ticks);
         self.0
             .conf()
@@ -128,22 +161,19 @@ impl Members<'_> {
             .all(|id| id == self.0.config.id || self.0.responses.is_within(id, age_max) || self.is_absent(id))
     }
 
-    /// Whether this replica leads, and a majority has responded so recently that no other replica can have
-    /// been elected. The caller must account for all elapsed time, with [`Driver::tick`] or
-    /// [`Driver::miss_ticks`].
+    /// Whether this replica leads, and a majority has heard it so recently that no other replica can have been
+    /// elected. The caller must account for all elapsed time, with [`Driver::tick`] or [`Driver::miss_ticks`].
     pub fn has_lease(self) -> bool {
-        // A follower's election timer starts before its response arrives: the last fifth is the margin for
-        // that.
+        // The last fifth is the margin for batches of ticks, and for the drift of clocks.
         let lease_ticks = self.0.config.election_ticks as u64 * 4 / 5;
-        let is_recent =
-            |id: &&ReplicaId| **id == self.0.config.id || self.0.responses.is_within(**id, lease_ticks);
-        // The target of a leadership transfer campaigns as soon as it has caught up, without an election
-        // timeout.
-        let transferee = self.0.raw.raft.lead_transferee.map(ReplicaId);
-        let is_transferred = transferee.is_some_and(|to| self.0.matched(to) == Some(self.0.last_index()));
+        let is_recent = |id: &&ReplicaId| {
+            **id == self.0.config.id || self.unconfirmed_for(**id).is_some_and(|ticks| ticks <= lease_ticks)
+        };
         let has_majority =
             |voters: &Vec<ReplicaId>| 2 * voters.iter().filter(is_recent).count() > voters.len();
-        self.0.is_leader() && !is_transferred && self.0.conf().electorates().all(has_majority)
+        self.0.is_leader()
+            && !self.0.lease.is_given_up(self.0.term())
+            && self.0.conf().electorates().all(has_majority)
     }
 
     /// Whether this leader cannot commit without a follower whose disk is full. It then asks its followers to

@@ -120,6 +120,9 @@ impl Driver {
                 self.quiescence()
                     .inspect(|basis| message.mark_quiesced(*basis, !self.members().all_have_log()));
             }
+            let is_quiesced = self.is_quiesced();
+            self.lease.stamp(&mut message, self.responses.ticks, is_quiesced);
+            self.promise.stamp(&mut message);
             if self.members().needs_full_follower() {
                 message.mark_for_quorum();
             }

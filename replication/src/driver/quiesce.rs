@@ -1,6 +1,6 @@
 //! Quiescence. An idle Raft group needs no ticks: its leader announces that in a last heartbeat, and no
 //! member counts ticks until something happens. The caller must monitor the other nodes by other means. A
-//! Raft group never quiesces while a member is behind, unless that member is down.
+//! Raft group never quiesces while a member is behind, unless that member is down or has a full disk.
 
 use super::{Candidacy, Driver};
 use crate::ids::{Index, ReplicaId, Term};
@@ -21,7 +21,7 @@ pub(super) struct Quiescence {
     term: Term,
     end: Index,
     basis: Liveness,
-    /// An absent member may lack entries.
+    /// A member that is down or full may lack entries.
     pub(super) is_partial: bool,
     /// On a leader, a bit for each member that has quiesced too, by its position.
     confirmed: u64,
@@ -38,10 +38,11 @@ impl Driver {
     /// is up to date. Returns whether it is quiesced.
     pub fn quiesce(&mut self, basis: Liveness) -> bool {
         if !self.is_quiesced() && self.is_quiet() {
-            self.quiesce = Some(Quiescence::of(self, basis, !self.hints.down.is_empty()));
+            let is_partial = self.members_left_out() > 0;
+            self.quiesce = Some(Quiescence::of(self, basis, is_partial));
             self.is_commit_due |= !self.backlog.is_empty();
             self.trim();
-            if !self.hints.down.is_empty() {
+            if is_partial {
                 self.raw.mut_store().detach_all();
             }
             self.raw.ping();
@@ -67,8 +68,9 @@ impl Driver {
     pub fn have_all_quiesced(&self) -> bool {
         let has_confirmed =
             |at: u32| self.quiesce.is_some_and(|one| one.confirmed.unbounded_shr(at) & 1 != 0);
+        let is_left_out = |id| self.members().is_absent(id) || self.members().is_left_behind(id);
         let mut members = self.conf().members().zip(0..);
-        members.all(|(id, at)| id == self.config.id || has_confirmed(at) || self.members().is_absent(id))
+        members.all(|(id, at)| id == self.config.id || has_confirmed(at) || is_left_out(id))
     }
 
     /// Ends quiescence. A leader notifies its members at once.
@@ -82,6 +84,7 @@ impl Driver {
     pub fn reset_election_timer(&mut self) {
         if !self.is_leader() {
             self.raw.raft.election_elapsed = 0;
+            self.promise.note_leader_alive();
         }
     }
 
@@ -100,17 +103,9 @@ impl Driver {
         }
     }
 
-    /// Whether a leader could quiesce. A member that declines transfers is missing something, or must keep
-    /// reporting until it is healthy again. So must a slow or full one, and one without its object store.
+    /// Whether a leader could quiesce.
     pub fn is_quiet(&self) -> bool {
         let end = self.last_index();
-        let has_all = |id| {
-            id == self.config.id
-                || (self.responses.abstains(id) == Some(false)
-                    && !self.hints.is_slow(id)
-                    && !self.hints.is_full(id)
-                    && self.matched(id) == Some(end))
-        };
         self.is_leader()
             && (self.commit(), self.applied) == (end, end)
             && self.in_flight.is_empty()
@@ -118,11 +113,32 @@ impl Driver {
             && self.raw.raft.lead_transferee.is_none()
             && !self.raw.raft.has_pending_conf()
             && !self.conf().is_joint()
-            && self
-                .conf()
-                .members()
-                .all(|id| (has_all(id) && !self.hints.lacks_store(id)) || self.members().is_absent(id))
-            && 2 * self.hints.down.len() < self.conf().voters.len()
+            && self.conf().members().all(|id| self.may_quiesce_with(id))
+            && 2 * self.members_left_out() < self.conf().voters.len()
+            && !self.members().needs_full_follower()
+            && self.members().missed_deletion().is_none()
+    }
+
+    /// Whether a member needs no heartbeats from this leader.
+    fn may_quiesce_with(&self, id: ReplicaId) -> bool {
+        if self.hints.lacks_store(id) {
+            // It must keep reporting until it is healthy again.
+            return self.members().is_absent(id);
+        }
+        if id == self.config.id || self.members().is_absent(id) || self.members().is_left_behind(id) {
+            return true;
+        }
+        // A member that declines transfers is missing something, and a slow one must keep reporting. A full one
+        // reports by itself when it has space again.
+        let is_healthy = self.responses.abstains(id) == Some(false) && !self.hints.is_slow(id);
+        let is_full = self.hints.is_full(id) && self.responses.has(id);
+        (is_healthy || is_full) && self.matched(id) == Some(self.last_index())
+    }
+
+    /// The number of members that a quiescence would leave without the whole log.
+    fn members_left_out(&self) -> usize {
+        let full = self.hints.full_followers().filter(|id| self.members().is_left_behind(*id));
+        self.hints.down.len() + full.count()
     }
 
     /// Updates quiescence after a message. Anything but the leader's last heartbeat and the responses to it
@@ -135,10 +151,6 @@ impl Driver {
                 self.wake()
             }
             (MessageType::MsgHeartbeatResponse, None) => {}
-            // The leader may not hear that sender, and would keep its lease while this follower counted
-            // ticks.
-            (MessageType::MsgRequestPreVote | MessageType::MsgRequestVote, _)
-                if !self.is_leader() && self.is_quiesced() && !self.members().all_have_log() => {}
             (MessageType::MsgHeartbeatResponse, Some(mark)) => {
                 let bit = self
                     .conf()
