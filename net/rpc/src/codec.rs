@@ -9,13 +9,16 @@ use bytes::{Buf, Bytes};
 use flumen_engine::groups::{AnyGroupRequest, AnyGroupResponse};
 use flumen_io::Mono;
 use flumen_model::node::limits::PEER_RPC_BYTES_MAX;
-use flumen_model::{Code, Error, Result};
+use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use values::Codec;
 
 /// The size of the frame header: call id, kind, error code, and the length of the description.
 const HEADER_BYTES: usize = 16;
 /// The kind of an error response.
 const ERROR_KIND: u16 = 0;
+
+/// The kind of a request that its receiver passes on to another node.
+const RELAY_KIND: u16 = 114;
 
 /// A received frame whose header has been parsed.
 struct RpcFrame {
@@ -86,6 +89,33 @@ fn check_size(frame: &[Bytes]) -> Result<()> {
     );
     Err(Error::new(Code::LimitReached, message))
 }
+
+/// Wraps an encoded request for a node that is to pass it on.
+///
+/// # Errors
+/// [`Code::LimitReached`] if the frame becomes too large.
+pub(crate) fn wrap_for_relay(id: u64, target: (NodeId, ShardId), request: Vec<Bytes>) -> Result<Vec<Bytes>> {
+    let mut frame = encode_frame(id, RELAY_KIND, RelayTarget(target.0, target.1));
+    frame.extend(request);
+    check_size(&frame).map(|()| frame)
+}
+
+/// The target and the request inside a frame of [`wrap_for_relay`]. Any other frame is returned as it is.
+///
+/// # Errors
+/// The frame is malformed.
+pub(crate) fn unwrap_relayed(frame: Bytes) -> Result<(Option<(NodeId, ShardId)>, Bytes)> {
+    let parsed = RpcFrame::new(frame.clone(), Mono::default())?;
+    if parsed.kind != RELAY_KIND {
+        return Ok((None, frame));
+    }
+    let RelayTarget(node, shard) = Codec::decode(&parsed)?;
+    Ok((Some((node, shard)), parsed.records))
+}
+
+/// The body of a relayed request.
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+struct RelayTarget(NodeId, ShardId);
 
 pub(crate) fn malformed() -> Error {
     Error::new(

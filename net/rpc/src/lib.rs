@@ -23,6 +23,7 @@ mod leaders;
 mod leadership_updates;
 pub mod mirror;
 mod queue;
+mod relay;
 mod remote;
 mod request;
 mod router;

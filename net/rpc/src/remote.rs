@@ -2,19 +2,21 @@
 //! its response use the same connection, so pending calls fail at once when it breaks. A request that may
 //! have been executed is retried only if it is idempotent.
 
-use crate::codec::malformed;
+use crate::codec::{malformed, unwrap_relayed, wrap_for_relay};
+use crate::relay::{Relays, is_ordered};
 use crate::request::{AnyRequest, AnyResponse, MetadataVersion, Request};
 use crate::router::{CONTROLLER, Router, shutting_down};
 use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_engine::groups::{AnyGroupRequest, GroupRequest};
 use flumen_engine::oneshot::{Receiver, Sender, oneshot};
-use flumen_io::IoBackend;
 use flumen_io::local::{Either, timeout};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::{PEER_BACKOFF_MS_MAX, PEER_LEADER_MS_MAX};
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use slab::Slab;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -45,8 +47,11 @@ enum CallOutcome {
 }
 
 struct PendingCall {
+    /// The other end of its connection: the target, or a relay.
     at: ShardAddress,
+    target: ShardAddress,
     kind: u16,
+    is_ordered: bool,
     sender: Sender<CallOutcome>,
 }
 
@@ -55,14 +60,48 @@ pub(crate) struct RemoteCalls {
     me: NodeId,
     send: Box<dyn Fn(ShardAddress, Vec<Bytes>) -> Result<()>>,
     pending: RefCell<Slab<PendingCall>>,
+    pub(crate) relays: RefCell<Relays>,
+    /// False if no pending call goes through a relay.
+    may_be_relaying: Cell<bool>,
+    /// When this core has last relayed another node's call to a node, and got its response.
+    pub(crate) relayed_to: Rc<RefCell<BTreeMap<NodeId, Mono>>>,
 }
 
 impl RemoteCalls {
-    fn call(&self, at: ShardAddress, request: AnyRequest) -> Receiver<CallOutcome> {
+    fn call(&self, target: ShardAddress, request: AnyRequest) -> Receiver<CallOutcome> {
+        self.call_by_route(target, self.relay_for(target, &request), request)
+    }
+
+    fn relay_for(&self, target: ShardAddress, request: &AnyRequest) -> Option<NodeId> {
+        let relay = self.relays.borrow().get(&target.0).copied();
+        if (relay.is_none() && !self.may_be_relaying.get()) || !is_ordered(request) {
+            return relay;
+        }
+        let pending = self.pending.borrow();
+        self.may_be_relaying.set(pending.iter().any(|(_, one)| one.at != one.target));
+        // On another route, it could overtake an earlier request.
+        match pending.iter().find(|(_, one)| one.target == target && one.is_ordered) {
+            Some((_, earlier)) => Some(earlier.at.0).filter(|node| *node != target.0),
+            None => relay,
+        }
+    }
+
+    fn call_by_route(
+        &self,
+        target: ShardAddress,
+        relay: Option<NodeId>,
+        request: AnyRequest,
+    ) -> Receiver<CallOutcome> {
         let (sender, receiver) = oneshot();
-        let id = self.pending.borrow_mut().insert(PendingCall { at, kind: request.kind(), sender });
-        let sent = request.encode(id as u64).and_then(|frame| (self.send)(at, frame));
-        if let Err(error) = sent {
+        let at = relay.map_or(target, |node| (node, CONTROLLER));
+        self.may_be_relaying.update(|before| before || relay.is_some());
+        let call = PendingCall { at, target, kind: request.kind(), is_ordered: is_ordered(&request), sender };
+        let id = self.pending.borrow_mut().insert(call);
+        let frame = request.encode(id as u64).and_then(|frame| match relay {
+            Some(_) => wrap_for_relay(id as u64, target, frame),
+            None => Ok(frame),
+        });
+        if let Err(error) = frame.and_then(|frame| (self.send)(at, frame)) {
             let pending = self.pending.borrow_mut().remove(id);
             pending.sender.send(CallOutcome::Lost { error, was_sent: false });
         }
@@ -101,7 +140,14 @@ impl<B: IoBackend> Router<B> {
         me: NodeId,
         send: impl Fn((NodeId, ShardId), Vec<Bytes>) -> Result<()> + 'static,
     ) {
-        let remote = RemoteCalls { me, send: Box::new(send), pending: RefCell::default() };
+        let remote = RemoteCalls {
+            me,
+            send: Box::new(send),
+            pending: RefCell::default(),
+            relays: RefCell::default(),
+            may_be_relaying: Cell::new(false),
+            relayed_to: Rc::default(),
+        };
         assert!(self.remote.set(remote).is_ok(), "connect_nodes is called once per core");
         let backend = self.backend().clone();
         self.leaders().set_clock(move || backend.now());
@@ -143,6 +189,41 @@ impl<B: IoBackend> Router<B> {
                 },
             }
         }
+    }
+
+    /// Calls a shard of another node, either directly or through the given relay.
+    pub(crate) fn call_by_route(
+        &self,
+        target: ShardAddress,
+        relay: Option<NodeId>,
+        request: AnyRequest,
+    ) -> impl Future<Output = Result<AnyResponse>> + use<B> {
+        let call = self.remote.get().map(|remote| Call::Remote(remote.call_by_route(target, relay, request)));
+        async move {
+            match call.ok_or_else(malformed)?.outcome().await {
+                CallOutcome::Response(response) => response,
+                CallOutcome::Lost { error, .. } => Err(error),
+            }
+        }
+    }
+
+    /// Passes another node's request on to its target. It is never relayed twice, so it cannot circle.
+    fn relay(
+        &self,
+        target: ShardAddress,
+        request: AnyRequest,
+        respond: impl FnOnce(Result<AnyResponse>) + 'static,
+    ) {
+        let call = self.call_by_route(target, None, request);
+        let relayed_to = self.remote.get().map(|remote| remote.relayed_to.clone());
+        let backend = self.backend().clone();
+        drop(self.backend().spawn(async move {
+            let response = call.await;
+            if let Some(relayed_to) = relayed_to.filter(|_| response.is_ok()) {
+                relayed_to.borrow_mut().insert(target.0, backend.now());
+            }
+            respond(response);
+        }));
     }
 
     /// Like [`Router::call_node`], but retries [`Code::NotReady`] for two seconds. The link to a node that
@@ -312,7 +393,7 @@ impl<B: IoBackend> Router<B> {
         Some((node, call))
     }
 
-    /// Handles another node's request on a local shard, and passes the encoded response to `respond`.
+    /// Handles another node's request on a local shard or relays it, and passes the encoded response to `respond`.
     ///
     /// # Errors
     /// The frame is so malformed that no error response can be sent.
@@ -322,11 +403,13 @@ impl<B: IoBackend> Router<B> {
         frame: Bytes,
         respond: impl FnOnce(Vec<Bytes>) + 'static,
     ) -> Result<()> {
+        let (target, frame) = unwrap_relayed(frame)?;
         let (id, request) = AnyRequest::decode(frame)?;
         let respond = move |result| respond(AnyResponse::encode(result, id));
-        match request.and_then(|request| Ok((self.handler(shard)?, request))) {
-            Ok((handler, request)) => self.handle_in_background(handler, request, respond),
-            Err(error) => respond(Err(error)),
+        match (target, request.and_then(|request| Ok((self.handler(shard)?, request)))) {
+            (None, Ok((handler, request))) => self.handle_in_background(handler, request, respond),
+            (Some(target), Ok((_, request))) => self.relay(target, request, respond),
+            (_, Err(error)) => respond(Err(error)),
         }
         Ok(())
     }
@@ -342,7 +425,9 @@ impl<B: IoBackend> Router<B> {
             pending.get(usize::try_from(id).ok()?).filter(|one| one.at == at).map(|one| one.kind)
         })?;
         let pending = remote.pending.borrow_mut().remove(id as usize);
-        pending.sender.send(CallOutcome::Response(response.map_err(|error| name_older_node(error, at.0))));
+        pending
+            .sender
+            .send(CallOutcome::Response(response.map_err(|error| name_older_node(error, pending.target.0))));
         Ok(())
     }
 

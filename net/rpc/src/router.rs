@@ -8,6 +8,7 @@ use crate::fetch::FetchId;
 use crate::handler::{PendingResponse, RequestHandler};
 use crate::isr::{IsrReports, Replicas};
 use crate::leaders::{Leaders, UpdateSource};
+use crate::relay::Relays;
 use crate::remote::RemoteCalls;
 use crate::request::{AnyRequest, AnyResponse, Request};
 use crate::watched_fetch::Changes;
@@ -52,6 +53,8 @@ pub enum Message {
     Leaderships(UpdateSource, Vec<Leadership>),
     /// All replicas of the cluster that are outside their partition's ISR.
     OutOfSync(Replicas),
+    /// All nodes that are reached through another one.
+    Relays(BTreeMap<NodeId, NodeId>),
 }
 
 /// A call that waits for a response from another core.
@@ -135,6 +138,7 @@ impl<B: IoBackend> Router<B> {
         if shard.id() == CONTROLLER && !self.is_alone() {
             drop(self.backend.spawn(self.clone().track_leaderships(shard.clone())));
             drop(self.backend.spawn(self.clone().track_isr(shard.clone())));
+            drop(self.backend.spawn(self.clone().find_relays(shard.clone())));
         }
         self.handlers.borrow_mut().insert(shard.id(), handler);
         drop(self.backend.spawn(self.clone().publish_shard_leaderships(shard)));
@@ -163,6 +167,19 @@ impl<B: IoBackend> Router<B> {
             let _ = (self.send)(core, Message::OutOfSync(replicas.clone()));
         }
         self.leaders.set_out_of_sync(replicas);
+    }
+
+    pub(crate) fn publish_relays(&self, relays: &Relays) {
+        for core in (0..self.cores).filter(|core| *core != self.core) {
+            let _ = (self.send)(core, Message::Relays(relays.clone()));
+        }
+        self.set_relays(relays.clone());
+    }
+
+    fn set_relays(&self, relays: Relays) {
+        if let Some(remote) = self.remote.get() {
+            remote.relays.replace(relays);
+        }
     }
 
     /// This core's leader cache.
@@ -293,6 +310,7 @@ impl<B: IoBackend> Router<B> {
             Message::Leaderships(source, updates) => self.leaders.update(self.node(), source, &updates),
             Message::PartitionsChanged(fetch_id, partitions) => self.report_changes(fetch_id, partitions),
             Message::OutOfSync(replicas) => self.leaders.set_out_of_sync(replicas),
+            Message::Relays(relays) => self.set_relays(relays),
         }
     }
 

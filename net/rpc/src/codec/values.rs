@@ -1,7 +1,7 @@
 //! The encoding of each RPC value. A value travels as a description (its fields, as a checked rkyv archive)
 //! followed by its record batches, which are never copied into the archive.
 
-use super::{RpcFrame, malformed};
+use super::{RelayTarget, RpcFrame, malformed};
 use crate::ReaderHeartbeat;
 use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
 use crate::compaction::{Compact, DescribeCompaction};
@@ -94,6 +94,7 @@ macro_rules! archived {
 
 archived! {
     // Requests.
+    RelayTarget,
     CompleteFetch, OffsetsByTime, EpochEnds, DeleteRecords, LeaderEpochs, DiskBytes, Producers,
     CreateTopic, GrowTopic, AlterTopic, DeleteTopic, NewProducer, TransferLeadership, DescribePartitions,
     MetadataVersion,
