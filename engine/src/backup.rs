@@ -22,7 +22,7 @@ use flumen_model::node::limits::{BACKFILL_CHUNK_BYTES, BACKFILL_SEGMENT_BYTES, W
 use flumen_model::{
     Code, Error, NodeId, Offset, PartitionNumber, Pieces, RaftGroupId, Result, ShardId, TopicId,
 };
-use flumen_replication::{Conf, Entry, Index, ReplicaId, SnapshotPoint, Term};
+use flumen_replication::{Conf, Entry, Index, ReplicaId, SnapshotPoint, Term, TermIds};
 pub use holds::BackupHolds;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -252,6 +252,7 @@ impl<B: IoBackend> BackupShard<B> {
     ) -> Result<()> {
         let log = self.log.raft_group(raft_group).expect("the metadata was applied first");
         check_history(&log.state(), &snapshot)?;
+        self.log.enable_term_ids_of(&snapshot.term_ids).await?;
         self.log.follow_snapshot(&log, &snapshot, log.high_watermark());
         if order_of(&snapshot)?.is_some() {
             return Box::pin(CompactedCopy::new(self, &log, source, snapshot)?.run()).await;
@@ -311,6 +312,7 @@ impl<B: IoBackend> BackupShard<B> {
         if !log.raft_group().is_state() && partition_snapshot::split(&snapshot.machine)?.shares.has_locks() {
             self.log.enable_feature(crate::Feature::QueueLocks).await?;
         }
+        self.log.enable_term_ids_of(&snapshot.term_ids).await?;
         self.log.follow_snapshot(log, snapshot, snapshot.next_offset);
         self.machines.0.borrow_mut().insert(log.raft_group(), snapshot.machine.clone());
         self.checkpoint(log).await
@@ -348,6 +350,15 @@ pub fn with_consumption_of(earlier: &RaftGroupState, later: RaftGroupState) -> R
     };
     let epochs = earlier.epochs.iter().filter(is_trimmed).chain(&later.epochs).copied().collect();
     Ok(RaftGroupState { log_start: earlier.log_start.min(later.log_start), epochs, machine, ..later })
+}
+
+/// A snapshot for a backup of release 0.1.3 or earlier.
+///
+/// # Errors
+/// The snapshot is invalid.
+pub fn without_term_ids(snapshot: Bytes, raft_group: RaftGroupId) -> Result<Bytes> {
+    Ok(RaftGroupState { term_ids: TermIds::default(), ..RaftGroupState::decode(snapshot, raft_group)? }
+        .encode())
 }
 
 /// Rejects a source that has lost records since they were copied: the backup may hold the only copy.

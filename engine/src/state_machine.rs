@@ -238,9 +238,9 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
     }
 
     fn committed(&self, entry: &Entry, _: Option<&PartitionCommand>) -> Result<()> {
-        let outcome = match entry.kind {
-            EntryKind::Command => Some(self.machine.borrow_mut().apply(entry.index.0, &entry.data)?),
-            _ => None,
+        let outcome = match entry.is_for_state_machine() {
+            true => Some(self.machine.borrow_mut().apply(entry.index.0, &entry.data)?),
+            false => None,
         };
         match is_sole_replica(&self.log) {
             true => self.recent.borrow_mut().skip(entry),

@@ -4,6 +4,7 @@
 mod conf;
 mod early_apply;
 mod hints;
+mod history;
 mod input;
 mod lease;
 mod lost_tail;
@@ -25,6 +26,8 @@ use crate::log_view::LogView;
 use crate::ready::Write;
 use crate::state::{Restored, SnapshotPoint};
 pub use hints::Hints;
+use history::History;
+pub use history::HistoryCheck;
 use lease::Lease;
 use members::Responses;
 pub use members::{Candidacy, Members};
@@ -134,6 +137,7 @@ pub struct Driver {
     responses: Responses,
     lease: Lease,
     promise: Promise,
+    history: History,
     hints: Hints,
     sends_receipts: bool,
     receipts: Receipts,
@@ -187,6 +191,7 @@ impl Driver {
             responses: Responses::default(),
             lease: Lease::default(),
             promise: Promise::default(),
+            history: History::default(),
             sends_receipts: false,
             receipts: Receipts::default(),
             quiesce: None,

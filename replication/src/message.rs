@@ -6,6 +6,7 @@ use crate::entry::{EntryKind, kind_of};
 use crate::ids::{ReplicaId, Term};
 use crate::log_view::snapshot_of;
 use crate::state::SnapshotPoint;
+use crate::term_ids::TermId;
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use std::fmt;
@@ -39,6 +40,8 @@ const WITHOUT_MEMBER: u64 = 16;
 const FOR_QUORUM: u64 = 32;
 /// A hint: the sender's disk is too full for batches.
 pub(crate) const HINT_FULL: u64 = 64;
+/// The position of an append's term id in the same field.
+const TERM_ID_SHIFT: u32 = u64::BITS - TermId::BITS;
 
 /// One Raft message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be
 /// lost, duplicated and reordered. The caller may report a lost [snapshot](Message::is_snapshot) before the
@@ -135,6 +138,15 @@ impl Message {
     /// Whether it is from a leader that cannot commit without a follower whose disk is full.
     pub fn is_for_quorum(&self) -> bool {
         self.extends_log() && self.0.reject_hint & FOR_QUORUM != 0
+    }
+
+    /// The last term id in the sender's log before the entries of an append, if it knows one.
+    pub(crate) fn term_id(&self) -> Option<TermId> {
+        TermId::new(self.0.reject_hint >> TERM_ID_SHIFT)
+    }
+
+    pub(crate) fn set_term_id(&mut self, id: Option<TermId>) {
+        self.0.reject_hint |= id.map_or(0, |id| id.get() << TERM_ID_SHIFT);
     }
 
     fn extends_log(&self) -> bool {

@@ -8,7 +8,7 @@ use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Offset, RaftGroupId};
-use flumen_replication::{Conf, Entry, EntryKind, HardState, SnapshotPoint, Term};
+use flumen_replication::{Conf, Entry, EntryKind, HardState, SnapshotPoint, Term, TermIds};
 use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 
@@ -226,6 +226,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
         state.start.term = entry.term;
         state.hard_state.commit = state.hard_state.commit.max(entry.index);
         if entry.kind != EntryKind::Batch {
+            entry.term_id().inspect(|id| state.term_ids.push(entry.index, *id));
             return 0;
         }
         let segments = self.segments.as_ref().expect("only partitions have batches");
@@ -247,7 +248,12 @@ impl<B: IoBackend> RaftGroupLog<B> {
 
     /// Sets the applied point.
     pub(crate) fn set_point(&self, point: &SnapshotPoint) {
-        self.state.borrow_mut().start = point.clone();
+        let mut state = self.state.borrow_mut();
+        if point.index != state.start.index {
+            // The skipped entries may have had a newer id.
+            state.term_ids = TermIds::default();
+        }
+        state.start = point.clone();
     }
 
     /// Replaces the state with that of an installed snapshot. Stored records are kept.

@@ -4,10 +4,10 @@
 use crate::codec::{Reader, put_bytes};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, TopicId};
-use flumen_replication::{Conf, HardState, Index, ReplicaId, SnapshotPoint, Term};
+use flumen_replication::{Conf, HardState, Index, ReplicaId, SnapshotPoint, Term, TermId, TermIds};
 
-/// The newest version that this build reads. Version 1 is written whenever it suffices.
-const VERSION: u8 = 2;
+/// The newest version that this build reads. The oldest one that suffices is written.
+const VERSION: u8 = 3;
 
 /// A range of acknowledged records that are corrupt or lost on this node. Records from `from` on are not
 /// served.
@@ -40,6 +40,8 @@ pub struct RaftGroupState {
     /// The first offset of each leader epoch in ascending order, starting with the epoch that contains
     /// `log_start`.
     pub epochs: Vec<(Term, Offset)>,
+    /// The newest term ids among the applied entries.
+    pub term_ids: TermIds,
     /// Set while acknowledged data is corrupt or lost. The partition is then read-only, and is served up to
     /// this range.
     pub corrupt_range: Option<CorruptRange>,
@@ -70,6 +72,7 @@ impl RaftGroupState {
             log_start: Offset(0),
             next_offset: Offset(0),
             epochs: Vec::new(),
+            term_ids: TermIds::default(),
             corrupt_range: None,
             holes: Vec::new(),
             segments: Bytes::new(),
@@ -80,7 +83,12 @@ impl RaftGroupState {
     /// Encodes the state as specified in FORMAT.md, "Group state".
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(160 + self.segments.len() + self.machine.len());
-        out.put_u8(if self.holes.is_empty() { 1 } else { VERSION });
+        let version = match (self.term_ids.is_empty(), self.holes.is_empty()) {
+            (true, true) => 1,
+            (true, false) => 2,
+            (false, _) => 3,
+        };
+        out.put_u8(version);
         out.put_u8(u8::from(self.corrupt_range.is_some()));
         out.put_u128_le(self.topic.0.as_u128());
         out.put_u32_le(self.partition.0);
@@ -102,11 +110,18 @@ impl RaftGroupState {
             out.put_u64_le(corrupt.from.0);
             out.put_u64_le(corrupt.to.0);
         }
-        if !self.holes.is_empty() {
+        if version >= 2 {
             out.put_u32_le(self.holes.len() as u32);
             for (from, to) in &self.holes {
                 out.put_u64_le(from.0);
                 out.put_u64_le(to.0);
+            }
+        }
+        if version >= 3 {
+            out.put_u32_le(self.term_ids.as_slice().len() as u32);
+            for (index, id) in self.term_ids.as_slice() {
+                out.put_u64_le(index.0);
+                out.put_u64_le(id.get());
             }
         }
         put_bytes(&mut out, &self.segments);
@@ -139,7 +154,8 @@ impl RaftGroupState {
             true => Some(CorruptRange { from: Offset(reader.u64()?), to: Offset(reader.u64()?) }),
             false => None,
         };
-        let holes = if version > 1 { decode_holes(&mut reader)? } else { Vec::new() };
+        let holes = if version >= 2 { decode_holes(&mut reader)? } else { Vec::new() };
+        let term_ids = if version >= 3 { decode_term_ids(&mut reader)? } else { TermIds::default() };
         let segments = reader.bytes()?;
         let machine = reader.bytes()?;
         reader.end()?;
@@ -152,11 +168,17 @@ impl RaftGroupState {
             log_start,
             next_offset,
             epochs,
+            term_ids,
             corrupt_range: corrupt,
             holes,
             segments,
             machine,
         })
+    }
+
+    /// Whether the entries that both states have applied are the same. `None` if their term ids cannot tell.
+    pub fn has_same_history(&self, other: &RaftGroupState) -> Option<bool> {
+        self.term_ids.agree_up_to(&other.term_ids, self.start.index.min(other.start.index))
     }
 
     /// Records that `term` starts at `offset`, unless that term or a newer one is already recorded.
@@ -229,6 +251,16 @@ fn decode_start(reader: &mut Reader, raft_group: RaftGroupId) -> Result<Snapshot
 
 fn decode_holes(reader: &mut Reader) -> Result<Vec<(Offset, Offset)>> {
     (0..reader.count(16)?).map(|_| Ok((Offset(reader.u64()?), Offset(reader.u64()?)))).collect()
+}
+
+fn decode_term_ids(reader: &mut Reader) -> Result<TermIds> {
+    let mut ids = TermIds::default();
+    for _ in 0..reader.count(16)? {
+        let index = Index(reader.u64()?);
+        let id = TermId::new(reader.u64()?);
+        ids.push(index, id.ok_or_else(|| Error::new(Code::Corrupt, "a checkpoint has an invalid term id"))?);
+    }
+    Ok(ids)
 }
 
 #[cfg(test)]

@@ -134,6 +134,7 @@ pub async fn recover<B: IoBackend>(
     let has = |feature| superblock.as_ref().is_some_and(|(block, _)| block.has(feature));
     let log = ShardLog::assemble(backend.clone(), spec, journal, logs, by_file, budget, open_files);
     log.is_member.set(has(Feature::Cluster));
+    log.has_term_ids.set(has(Feature::TermIds));
     if has(Feature::JournalBypass) {
         log.enable_bypass();
     }

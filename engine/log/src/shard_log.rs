@@ -205,6 +205,8 @@ pub struct ShardLog<B: IoBackend> {
     due: RefCell<BTreeSet<RaftGroupId>>,
     /// The data directory is known to belong to a cluster member.
     pub(crate) is_member: Cell<bool>,
+    /// The data directory is known to have the feature for term ids.
+    pub(crate) has_term_ids: Cell<bool>,
     /// Another node has seen the journal in a later state than the one that was recovered.
     pub has_lost_writes: Cell<bool>,
     /// The data directory is known to have the compaction feature.
@@ -256,6 +258,7 @@ impl<B: IoBackend> ShardLog<B> {
             awaits_commits: Cell::new(false),
             due: RefCell::default(),
             is_member: Cell::new(false),
+            has_term_ids: Cell::new(false),
             has_compaction: Cell::new(false),
             removal: Cell::new(None),
             last_write: RefCell::default(),

@@ -13,7 +13,7 @@ use flumen_log::superblock::Feature;
 use flumen_log::{RaftGroupLog, RaftGroupState, SnapshotState};
 use flumen_model::node::limits::WRITE_GROUP_BYTES_MAX;
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
-use flumen_replication::{Candidacy, Message, Ready};
+use flumen_replication::{Candidacy, HistoryCheck, Message, Ready};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -160,9 +160,14 @@ impl<B: IoBackend> CatchUp<B> {
         if (log.state().topic, log.state().partition) != (state.topic, state.partition) {
             return Err(Error::new(Code::Corrupt, "the leader sent a snapshot of another partition"));
         }
-        if log.has_diverged.get() || divergence::shows_in_snapshot(&log.state(), state) {
-            divergence::record(replica);
-            return Ok(None);
+        if let Some(driver) = replica.driver().borrow_mut().as_mut() {
+            let mut check = driver.check_history(&message);
+            if check == HistoryCheck::Passed && divergence::shows_in_snapshot(&log.state(), state) {
+                check = driver.record_conflict(&message);
+            }
+            if !divergence::admits(replica, check) {
+                return Ok(None);
+            }
         }
         // On a full disk, install only a snapshot whose log start offset frees space, or without which the
         // leader cannot commit a deletion.
@@ -177,6 +182,7 @@ impl<B: IoBackend> CatchUp<B> {
         driver.step(message.with_point(&state.start));
         while let Some(mut ready) = driver.take_ready() {
             if ready.write.point.is_some() {
+                driver.restore_term_ids(state.term_ids.clone());
                 driver.set_candidacy(Candidacy::Never);
                 self.installs.borrow_mut().insert(log.raft_group(), SnapshotInstall::Writing);
                 self.shard.send(replica, std::mem::take(&mut ready.send));
@@ -193,9 +199,9 @@ impl<B: IoBackend> CatchUp<B> {
         ready: Ready,
         state: RaftGroupState,
     ) -> Result<()> {
-        let RaftGroupState { log_start, next_offset, epochs, machine, .. } = state;
+        let RaftGroupState { log_start, next_offset, epochs, term_ids, machine, .. } = state;
         let raft_group = log.raft_group();
-        let snapshot = SnapshotState { log_start, next_offset, epochs, machine };
+        let snapshot = SnapshotState { log_start, next_offset, epochs, term_ids, machine };
         while let Err(error) = self
             .shard
             .log

@@ -124,6 +124,9 @@ impl<B: IoBackend> RecordSource<B> {
 /// The end of the records that are stored here from `from` on, up to the first gap that other replicas may
 /// not have.
 fn readable_end<B: IoBackend>(log: &RaftGroupLog<B>, from: Offset, to: Offset) -> Result<Offset> {
+    if log.has_diverged.get() {
+        return Err(Error::new(Code::NotReady, "this replica has another history; fetch from another one"));
+    }
     let state = log.state();
     let missing = state.holes.iter().find(|(_, end)| *end > from).map(|(first, _)| *first);
     let corruption = state.corrupt_range.map(|corruption| corruption.from);

@@ -6,7 +6,7 @@ use crate::shares;
 use crate::tiered::TierCommand;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
-use flumen_replication::{Entry, EntryKind};
+use flumen_replication::Entry;
 use flumen_state::mirrored::MirrorCommand;
 
 /// Kind and version of the command that moves the log start offset.
@@ -30,7 +30,7 @@ impl PartitionCommand {
     /// The command is malformed, or a later release wrote it. A replica that skipped it would diverge.
     #[inline]
     pub(crate) fn of(raft_group: RaftGroupId, entry: &Entry) -> Result<Option<PartitionCommand>> {
-        if entry.kind != EntryKind::Command || raft_group.is_state() {
+        if !entry.is_for_state_machine() || raft_group.is_state() {
             return Ok(None);
         }
         PartitionCommand::decode(&entry.data).map(Some)

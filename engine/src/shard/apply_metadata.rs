@@ -333,6 +333,10 @@ impl<B: IoBackend> Shard<B> {
         let has_had_leader = restored.start.index > Index(1) || restored.hard_state.term > restored.start.term;
         let mut driver = Driver::new(config, restored);
         driver.set_promise_unknown(has_had_leader && !driver.is_sole_voter());
+        self.log.raft_group(raft_group).inspect(|log| driver.restore_term_ids(log.state().term_ids.clone()));
+        if self.log.has_term_ids() {
+            driver.enable_term_ids();
+        }
         if driver.is_sole_voter() {
             driver.campaign(0);
         }

@@ -31,7 +31,7 @@ use flumen_log::segment::SegmentCorruption;
 use flumen_log::{RaftGroupLog, RaftGroupState, ShardLogSpec};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, RaftGroupId, Result, TopicId};
-use flumen_replication::{Entry, EntryKind, ReplicaId, SnapshotPoint};
+use flumen_replication::{Entry, ReplicaId, SnapshotPoint};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -99,11 +99,11 @@ impl Replay for StateMachines {
     }
 
     fn apply(&mut self, raft_group: RaftGroupId, entry: &Entry) -> Result<Option<Offset>> {
-        match (raft_group, entry.kind) {
-            (RaftGroupId::METADATA, EntryKind::Command) => {
+        match (raft_group, entry.is_for_state_machine()) {
+            (RaftGroupId::METADATA, true) => {
                 drop(StateMachine::apply(&mut self.metadata, entry.index.0, &entry.data)?);
             }
-            (RaftGroupId::OFFSETS, EntryKind::Command) => {
+            (RaftGroupId::OFFSETS, true) => {
                 drop(StateMachine::apply(&mut self.offsets, entry.index.0, &entry.data)?);
             }
             _ => {

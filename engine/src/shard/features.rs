@@ -3,6 +3,7 @@
 use super::{Shard, shutting_down};
 use crate::controller::check_known;
 use crate::metadata::MetadataView;
+use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_OF_MEMBERS, Feature};
 use flumen_model::Result;
@@ -38,6 +39,20 @@ impl<B: IoBackend> Shard<B> {
                 return Err(shutting_down());
             }
         }
+        if Feature::TermIds.is_in(new) {
+            self.partitions().iter().for_each(|partition| self.enable_term_ids(&**partition));
+            self.internal_replicas().for_each(|replica| self.enable_term_ids(replica));
+            self.flush();
+        }
         Ok(())
+    }
+
+    fn enable_term_ids(&self, replica: &dyn RaftReplica<B>) {
+        if let Some(driver) = replica.driver().borrow_mut().as_mut() {
+            driver.enable_term_ids();
+            if driver.is_leader() {
+                self.mark_dirty(replica);
+            }
+        }
     }
 }

@@ -96,6 +96,7 @@ impl<B: IoBackend> PeerEvents<'_, B> {
 }
 
 fn disconnect(driver: &mut Driver, id: ReplicaId) {
+    driver.forget_conflict(id);
     if driver.is_leader() {
         driver.report_disconnected(id);
         driver.wake();

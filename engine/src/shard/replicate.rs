@@ -52,8 +52,8 @@ impl<B: IoBackend> Shard<B> {
             let from = message.from();
             let leader_term = message.leader_term();
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
-                if driver.conflicts_with_committed(&message) {
-                    return divergence::record(replica);
+                if !divergence::admits(replica, driver.check_history(&message)) {
+                    return;
                 }
                 if bytes > 0 {
                     driver.set_sends_receipts(replica.sends_receipts());
@@ -270,6 +270,8 @@ impl<B: IoBackend> Shard<B> {
                 log.set_conf(driver.conf().clone());
             }
             driver.applied(last.index);
+            // A majority shares this history.
+            log.has_diverged.set(false);
             if !is_sole_replica(log) {
                 if entries.iter().any(|entry| entry.kind == EntryKind::Conf) {
                     // It may have been a sole replica, without a timer, until now.

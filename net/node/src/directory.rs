@@ -263,8 +263,14 @@ where
 pub fn finalize<M: Machine>(machine: M, data: PathBuf) -> Result<bool> {
     on_one_core(machine, |backend| async move {
         let (_lock, superblock) = lock_node(&backend, &data).await?;
-        let had = superblock.has(Feature::JournalBypass);
-        Superblock::enable_feature(&backend, &data, Feature::JournalBypass).await.map(|()| !had)
+        // A member gets term ids from `flumen cluster finalize`, because all nodes must understand them.
+        let term_ids = superblock.member.is_none().then_some(Feature::TermIds);
+        let mut has_changed = false;
+        for feature in [Feature::JournalBypass].into_iter().chain(term_ids) {
+            has_changed |= !superblock.has(feature);
+            Superblock::enable_feature(&backend, &data, feature).await?;
+        }
+        Ok(has_changed)
     })
 }
 
@@ -301,6 +307,16 @@ fn refuse_foreign(data: &Path, names: &[String]) -> Result<()> {
     }
 }
 
+/// The features of a new directory. A member and a backup get term ids from their cluster.
+fn initial_features(config: &NodeConfig, node_name: &str) -> u64 {
+    if config.limits.journal_bypass_bytes_min == 0 {
+        // The documented way to create a directory that every release opens.
+        return 0;
+    }
+    let is_standalone = config.cluster.is_none() && !label::is_of_backup(node_name);
+    Feature::JournalBypass.bit() | if is_standalone { Feature::TermIds.bit() } else { 0 }
+}
+
 pub(crate) async fn format<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
@@ -314,7 +330,7 @@ pub(crate) async fn format<B: IoBackend>(
         format_version: FORMAT_VERSION,
         reader_version_min: FORMAT_VERSION,
         finalized_version: FORMAT_VERSION,
-        features: if config.limits.journal_bypass_bytes_min > 0 { Feature::JournalBypass.bit() } else { 0 },
+        features: initial_features(config, &node_name),
         directory_id: uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid(),
         cluster_id: Uuid::nil(),
         node_name,

@@ -259,6 +259,7 @@ async fn propose_bootstrap<B: IoBackend>(
             | Feature::Transactions.bit()
             | Feature::ReplicatedMemory.bit()
             | Feature::JobOrder.bit()
+            | Feature::TermIds.bit()
             | Feature::LeaderPlacement.bit();
         let features = features | (superblock.features & in_use);
         shard

@@ -50,6 +50,10 @@ pub const FEATURE_MEMBERS: u64 = 2048;
 pub const FEATURE_GAPS: u64 = 4096;
 /// The feature bit of a node that knows ScanJobs.
 pub const FEATURE_JOB_SCANS: u64 = 8192;
+/// The feature bit with which a backup accepts snapshots that have term ids.
+pub const FEATURE_TERM_IDS: u64 = 16384;
+/// The feature bit of a node that knows PreviewRetention.
+pub const FEATURE_RETENTION_PREVIEW: u64 = 32768;
 
 /// All feature bits of this release.
 pub const FEATURES: u64 = FEATURE_SKIP
@@ -65,7 +69,9 @@ pub const FEATURES: u64 = FEATURE_SKIP
     | FEATURE_TIERING
     | FEATURE_MEMBERS
     | FEATURE_GAPS
-    | FEATURE_JOB_SCANS;
+    | FEATURE_JOB_SCANS
+    | FEATURE_TERM_IDS
+    | FEATURE_RETENTION_PREVIEW;
 
 kinds! {
     requests {

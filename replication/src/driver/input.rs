@@ -211,9 +211,14 @@ impl Driver {
             && message.0.term == self.raw.raft.term
             && self.is_quiesced()
             && self.members().is_left_behind(from);
+        let compared_up_to = self.compared_up_to(&message.0);
+        let pending = self.raw.raft.msgs.len();
         if !is_skipped {
             // A response from a removed replica is an error to Raft, but harmless.
             let _ = self.raw.step(*message.0);
+        }
+        if let Some((index, response)) = compared_up_to.zip(self.raw.raft.msgs.get_mut(pending)) {
+            response.index = response.index.min(index);
         }
         if let Some((term, stamp)) = of_leader.filter(|(term, _)| *term == self.raw.raft.term) {
             self.promise.record(term, stamp, mark.is_some());

@@ -3,27 +3,10 @@
 //! again.
 
 use super::Driver;
-use crate::ids::Term;
 use raft::eraftpb::{Message, MessageType};
 
 /// The index in a rejection that reports such a loss. Earlier releases ignore it as stale.
 const LOST_TAIL: u64 = 0;
-
-impl Driver {
-    /// Whether a leader has another entry where this replica has a committed one. A voter that had lost its
-    /// tail has then elected it, and Raft would acknowledge its entries without storing them.
-    pub fn conflicts_with_committed(&self, crate::Message(m): &crate::Message) -> bool {
-        let log = &self.raw.raft.raft_log;
-        let covered = m.entries.iter().take_while(|entry| entry.index <= log.committed);
-        let term = covered.last().map_or(m.log_term, |entry| entry.term);
-        // A larger step is a forced recovery, whose loss an operator has accepted.
-        let is_later_than = |own: u64| own > 0 && (own + 1..own + u64::from(Term::LOSS_STEP)).contains(&term);
-        m.msg_type == MessageType::MsgAppend
-            && m.to == self.config.id.0
-            && m.index <= log.committed
-            && log.term(log.committed).is_ok_and(is_later_than)
-    }
-}
 
 /// Returns whether the message concerned a lost tail, and must not reach Raft.
 pub(super) fn handle(driver: &mut Driver, m: &Message) -> bool {

@@ -9,6 +9,7 @@ use crate::entry::{Entry, EntryKind};
 use crate::ids::Index;
 use crate::ready::{Ready, Write};
 use crate::state::{HardState, SnapshotPoint};
+use crate::term_ids::TermIds;
 use raft::eraftpb;
 
 /// An empty buffer with a larger capacity is freed.
@@ -44,6 +45,7 @@ impl Driver {
     fn pump(&mut self) {
         loop {
             self.try_campaign();
+            self.identify_term();
             if std::mem::take(&mut self.broadcast) && self.is_leader() && !self.is_alone() {
                 self.raw.raft.bcast_append();
             }
@@ -79,7 +81,9 @@ impl Driver {
         if let Some(point) = &write.point {
             self.committed.clear();
             self.raw.mut_store().install(point.clone());
+            self.restore_term_ids(TermIds::default());
         }
+        self.history.note_write(&write.entries);
         self.raw.mut_store().append(&write.entries);
         self.raw.advance_append_async(ready);
         shrink_idle(&mut self.raw.raft.raft_log.unstable.entries);
@@ -129,6 +133,7 @@ impl Driver {
             parts.pop_if(|earlier| message.supersedes(earlier));
             message.split(self.config.message_bytes_max, &mut parts);
         }
+        parts.iter_mut().for_each(|part| self.history.identify(part));
         self.send_receipt(&parts);
         self.counters.messages_held += self.in_flight.send(parts, at_once);
     }
@@ -136,6 +141,7 @@ impl Driver {
     /// Applies configuration changes in order, then reports the applied index to Raft.
     fn apply(&mut self, entries: Vec<eraftpb::Entry>) {
         let Some(last) = entries.last().map(|entry| entry.index) else { return };
+        self.history.note_commit();
         let log_end = self.last_index();
         let taken = self.taken_early;
         for entry in entries.into_iter().filter(|entry| entry.index > taken.0) {

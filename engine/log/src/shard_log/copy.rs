@@ -11,13 +11,14 @@ use flumen_model::{Code, Error, Offset, Result};
 use std::rc::Rc;
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Adopts a snapshot's term and log start offset, and its leader epochs for the records up to `end`,
-    /// which are already copied.
+    /// Adopts a snapshot's term, term ids and log start offset, and its leader epochs for the records up to
+    /// `end`, which are already copied.
     pub fn follow_snapshot(&self, log: &RaftGroupLog<B>, snapshot: &RaftGroupState, end: Offset) {
         let mut state = log.state().clone();
         state.start.index = state.start.index.max(snapshot.start.index);
         state.start.term = state.start.term.max(snapshot.start.term);
         (state.hard_state.term, state.hard_state.commit) = (state.start.term, state.start.index);
+        state.term_ids.clone_from(&snapshot.term_ids);
         state.next_offset = end.max(snapshot.log_start);
         state.epochs =
             snapshot.epochs.iter().copied().filter(|(_, first)| *first < state.next_offset).collect();

@@ -12,7 +12,7 @@ use crate::superblock::Feature;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Offset, RaftGroupId, Result};
-use flumen_replication::{HardState, Term, Write};
+use flumen_replication::{HardState, Term, TermIds, Write};
 use std::rc::Rc;
 
 /// The contents of a leader's snapshot besides its point.
@@ -24,6 +24,8 @@ pub struct SnapshotState {
     pub next_offset: Offset,
     /// The first offset of each leader epoch, ascending.
     pub epochs: Vec<(Term, Offset)>,
+    /// The newest term ids up to the point.
+    pub term_ids: TermIds,
     /// The state machine's snapshot at the point.
     pub machine: Bytes,
 }
@@ -53,6 +55,7 @@ impl<B: IoBackend> ShardLog<B> {
         let point = write.point.clone().expect("install requires a snapshot point");
         assert!(point.index >= log.state().start.index, "the applied index never decreases");
         self.enable_feature(Feature::Cluster).await?;
+        self.enable_term_ids_of(&snapshot.term_ids).await?;
         if self.exceeds_inline_limit(log) {
             self.flush_to_segments(log, events, true).await?;
         }
@@ -70,12 +73,20 @@ impl<B: IoBackend> ShardLog<B> {
         if log.is_removed() {
             return Ok(());
         }
-        let SnapshotState { log_start, next_offset, epochs, machine } = snapshot;
+        let SnapshotState { log_start, next_offset, epochs, term_ids, machine } = snapshot;
         let known = write.hard_state.unwrap_or(state.hard_state);
         let hard_state = HardState { commit: known.commit.max(point.index), ..known };
         let end = state.next_offset;
-        let mut state =
-            RaftGroupState { start: point, hard_state, log_start, next_offset, epochs, machine, ..state };
+        let mut state = RaftGroupState {
+            start: point,
+            hard_state,
+            log_start,
+            next_offset,
+            epochs,
+            term_ids,
+            machine,
+            ..state
+        };
         state.note_hole(end, next_offset);
         let ready = AppendPurpose::Ready {
             raft_group: log.raft_group(),

@@ -6,6 +6,7 @@ use crate::shard_log::ShardLog;
 use flumen_io::IoBackend;
 use flumen_model::node::features::Feature;
 use flumen_model::{Code, Error, Result};
+use flumen_replication::TermIds;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
@@ -98,6 +99,22 @@ impl<B: IoBackend> ShardLog<B> {
         self.enable_features(&[feature]).await
     }
 
+    /// Whether leaders give their terms ids.
+    pub fn has_term_ids(&self) -> bool {
+        self.has_term_ids.get()
+    }
+
+    /// Enables the feature that a checkpoint with these ids needs. A snapshot may precede the metadata that does.
+    ///
+    /// # Errors
+    /// As [`Superblock::enable_feature`].
+    pub async fn enable_term_ids_of(&self, ids: &TermIds) -> Result<()> {
+        match ids.is_empty() || self.has_term_ids() {
+            true => Ok(()),
+            false => self.enable_feature(Feature::TermIds).await,
+        }
+    }
+
     /// Enables several features in one update.
     ///
     /// # Errors
@@ -105,6 +122,7 @@ impl<B: IoBackend> ShardLog<B> {
     pub async fn enable_features(&self, features: &[Feature]) -> Result<()> {
         Superblock::enable_features(&self.backend, &self.spec.superblock_dir, features).await?;
         self.is_member.set(self.is_member.get() || features.contains(&Feature::Cluster));
+        self.has_term_ids.set(self.has_term_ids.get() || features.contains(&Feature::TermIds));
         if features.contains(&Feature::JournalBypass) {
             self.enable_bypass();
         }

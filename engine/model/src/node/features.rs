@@ -115,6 +115,9 @@ features! {
     /// finished. Its first use finalizes it on a standalone node too, for the cluster that may grow from that
     /// node.
     FinishedJobs = 536870912, Cluster, "the removal and mirroring of finished jobs";
+    /// The random ids of leaders' terms in all Raft logs, by which replicas and backups compare their histories.
+    /// A standalone directory has it from its creation, or from `flumen finalize`.
+    TermIds = 1073741824, Cluster, "term ids";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

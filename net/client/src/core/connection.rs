@@ -135,6 +135,8 @@ impl Connection {
                 | node::FEATURE_JOB_SCANS
                 | node::FEATURE_MEMBERS
                 | node::FEATURE_MIRRORS
+                | node::FEATURE_RETENTION_PREVIEW
+                | node::FEATURE_TERM_IDS
                 | node::FEATURE_TIERING,
             ..hello.clone()
         };

@@ -8,6 +8,7 @@ mod snapshots;
 use crate::context::RequestContext;
 use crate::forward::ShardAddress;
 use bytes::Bytes;
+use flumen_engine::backup::without_term_ids;
 use flumen_engine::groups::{AnyGroupRequest, FetchOffsets};
 use flumen_engine::{CompactedChunk, Records};
 use flumen_io::IoBackend;
@@ -18,7 +19,7 @@ use flumen_rpc::{
     CompactedRecords, DescribePartitions, FetchSnapshot, MetadataVersion, MissingRecords,
     PartitionDescription, single_result,
 };
-use flumen_wire::node::{CopyCompactedReply, CopyCompactedRequest};
+use flumen_wire::node::{CopyCompactedReply, CopyCompactedRequest, FEATURE_TERM_IDS};
 use flumen_wire::{CopyReply, CopyRequest};
 use std::cell::Cell;
 
@@ -94,8 +95,8 @@ async fn new_copy<B: IoBackend>(
         context.access.audit("copy for backup", "metadata");
     }
     if request.group.is_state() {
-        let (node, shard) = confirmed_leader(context, request.group).await?;
-        return Ok((context.router.call_node(node, shard, FetchSnapshot(request.group)).await?, request.to));
+        let leader = confirmed_leader(context, request.group).await?;
+        return Ok((snapshot(context, leader, request.group).await?, request.to));
     }
     confirm_deletion(context, request.group, copy_partition(context, request).await).await
 }
@@ -189,7 +190,20 @@ async fn copy_partition<B: IoBackend>(
             format!("the partition is corrupt from offset {offset}; see `flumen check`"),
         ));
     }
-    Ok((context.router.call_node(node, shard, FetchSnapshot(raft_group)).await?, to))
+    Ok((snapshot(context, (node, shard), raft_group).await?, to))
+}
+
+/// A Raft group's snapshot, in a form that the client's release reads.
+async fn snapshot<B: IoBackend>(
+    context: &RequestContext<B>,
+    (node, shard): ShardAddress,
+    raft_group: RaftGroupId,
+) -> Result<Bytes> {
+    let snapshot = context.router.call_node(node, shard, FetchSnapshot(raft_group)).await?;
+    match context.features & FEATURE_TERM_IDS {
+        0 => without_term_ids(snapshot, raft_group),
+        _ => Ok(snapshot),
+    }
 }
 
 /// Whether the records have every offset that they cover below the log start offset. A replica does not track

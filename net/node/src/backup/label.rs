@@ -77,6 +77,11 @@ impl Label {
     }
 }
 
+/// Whether a superblock's node name is a label.
+pub(crate) fn is_of_backup(node_name: &str) -> bool {
+    node_name.starts_with("backup of ")
+}
+
 /// Creates the marker file at the start of a run.
 pub(super) async fn begin<B: IoBackend>(backend: &B, data: &Path) -> Result<()> {
     let path = data.join(UNFINISHED);
