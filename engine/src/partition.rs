@@ -54,6 +54,7 @@ use crate::recent::RecentEntries;
 use crate::tiered::TieredState;
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
+use flumen_log::segment::Segments;
 use flumen_log::{CorruptRange, RaftGroupLog};
 use flumen_model::batch::{self, BatchView};
 use flumen_model::node::keyless::KeylessRecords;
@@ -225,6 +226,12 @@ impl<B: IoBackend> Partition<B> {
         let committed = self.log.high_watermark();
         self.corruption()
             .map_or(committed, |corruption| committed.min(corruption.from).max(self.log.log_start()))
+    }
+
+    /// Whether acknowledged records are known to be unreadable, and no other replica will supply them.
+    pub fn is_corrupt(&self) -> bool {
+        let lacks_files = |segments: &Segments<B>| segments.repairer().lacks_files(self.log.log_start());
+        self.corruption().is_some() || self.log.segments().is_some_and(lacks_files)
     }
 
     /// Marks the stored records from an offset on as corrupt, which makes the partition read-only and ends

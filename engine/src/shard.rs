@@ -9,6 +9,7 @@ mod boot;
 mod clock;
 mod committed_records;
 mod compressed;
+mod copy_check;
 mod disk_health;
 mod epoch;
 pub(crate) mod event_summary;
@@ -34,6 +35,7 @@ mod settings;
 mod stalls;
 mod status;
 mod transactions;
+mod warnings;
 
 use crate::activity::Traffic;
 use crate::drive_monitor::DriveMonitor;
@@ -51,6 +53,7 @@ pub use peer_events::PeerEvents;
 use roles::Roles;
 pub use status::{ReplicaLag, ShardStatus};
 pub use transactions::StableRead;
+pub use warnings::NodeWarnings;
 
 use crate::PartitionName;
 use crate::ack::{Ack, Acks};
@@ -126,6 +129,8 @@ pub struct Shard<B: IoBackend> {
     clock: RaftClock,
     /// Raft groups led here whose membership must change.
     reconfigurations: RefCell<BTreeMap<RaftGroupId, Reconfiguration>>,
+    copy_checks: copy_check::CopyChecks,
+    warnings: NodeWarnings,
     /// The number of heartbeats and heartbeat responses sent.
     heartbeats: Cell<u64>,
     /// Which remote shards are alive.
@@ -195,6 +200,11 @@ impl<B: IoBackend> Shard<B> {
     /// The time for timestamps and expiry.
     pub fn time(&self) -> &ShardTime<B> {
         &self.time
+    }
+
+    /// The warnings of the node's own tasks.
+    pub fn warnings(&self) -> &NodeWarnings {
+        &self.warnings
     }
 
     /// The metrics of its connections.

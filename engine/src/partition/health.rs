@@ -30,7 +30,7 @@ impl<B: IoBackend> Partition<B> {
         // `min.insync.replicas`.
         let (storing, isr) = driver.as_ref().map(count).unwrap_or_default();
         let conditions = [
-            (self.corruption().is_some(), PartitionStatus::Corrupt),
+            (self.is_corrupt(), PartitionStatus::Corrupt),
             (is_disk_full, PartitionStatus::Full),
             (self.stalled.get() && self.in_flight_bytes.get() > 0, PartitionStatus::NotCommitting),
             (super::full_followers::are_needed(self), PartitionStatus::NotCommitting),

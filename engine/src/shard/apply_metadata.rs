@@ -130,6 +130,7 @@ impl<B: IoBackend> Shard<B> {
             return Ok(());
         }
         self.backfill_timestamps();
+        self.start_file_check();
         // Wait for recovered partitions too: acknowledged records may be unreadable until the leader has
         // committed in its own term.
         self.wait_for_leaders(&self.partitions(), self.backend.now()).await
@@ -160,6 +161,7 @@ impl<B: IoBackend> Shard<B> {
                     known.set_topic_name(topic.name.as_str());
                     known.set_settings(settings);
                     known.set_replicas(replicas);
+                    self.drop_deleted_learners(known, partition);
                     self.jobs.cleaner.watch(known);
                     self.jobs.mirrors.link(known, topic);
                 }
@@ -330,7 +332,8 @@ impl<B: IoBackend> Shard<B> {
             broadcasts_commit: raft_group.is_state(),
             ..Config::new(replica, self.seed ^ raft_group.0)
         };
-        let has_had_leader = restored.start.index > Index(1) || restored.hard_state.term > restored.start.term;
+        let has_had_leader =
+            restored.start.index > Index(1) || restored.hard_state.term > restored.start.term;
         let mut driver = Driver::new(config, restored);
         driver.set_promise_unknown(has_had_leader && !driver.is_sole_voter());
         self.log.raft_group(raft_group).inspect(|log| driver.restore_term_ids(log.state().term_ids.clone()));

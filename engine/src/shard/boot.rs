@@ -211,6 +211,8 @@ impl<B: IoBackend> Shard<B> {
             peers: RefCell::default(),
             leadership_updates: LeadershipUpdates::default(),
             reconfigurations: RefCell::default(),
+            copy_checks: Default::default(),
+            warnings: Default::default(),
             heartbeats: Cell::new(0),
             liveness: PeerLiveness::default(),
             dirty: RefCell::default(),

@@ -183,7 +183,8 @@ impl<B: IoBackend> Shard<B> {
                 format!("shard {} has no replica of partition {name} (Raft group {raft_group})", self.id()),
             )
         })?;
-        if !is_sole_replica(&log) {
+        let has_only_copy = self.partition(raft_group).is_ok_and(|partition| self.has_only_copy(&partition));
+        if !has_only_copy && !is_sole_replica(&log) {
             let message = "other replicas have the lost records, and this one may have voted; leave the \
                  directory as it is";
             return Err(name.error(Code::InvalidRequest, message));

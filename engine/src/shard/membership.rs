@@ -88,6 +88,7 @@ impl<B: IoBackend> Shard<B> {
     /// `latest_version` calls [`crate::Controller::latest_metadata_version`] on the active controller.
     pub async fn run_reconfigurations(self: Rc<Self>, latest_version: impl Fn() -> ResponseFuture<u64>) {
         while !self.closing.get() {
+            self.forget_verifications();
             self.find_reconfigurations().await;
             if self.reconfigurations.borrow().is_empty() {
                 self.backend.sleep(SCAN_INTERVAL).await;
@@ -144,7 +145,11 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Takes the next step if one is possible now. Returns whether more may follow.
-    fn step_reconfiguration(&self, replica: &dyn RaftReplica<B>, progress: &mut Reconfiguration) -> bool {
+    fn step_reconfiguration(
+        self: &Rc<Self>,
+        replica: &dyn RaftReplica<B>,
+        progress: &mut Reconfiguration,
+    ) -> bool {
         let mut driver = replica.driver().borrow_mut();
         let view = self.view.borrow();
         let leading = driver.as_mut().filter(|driver| driver.is_leader() && driver.term() == progress.term);
@@ -158,7 +163,10 @@ impl<B: IoBackend> Shard<B> {
             target.ticket.is_none() || matches!(Role::of(Some(driver), replica.log()), Role::Leader(_));
         let is_fenced = progress.fence.is_some_and(|(ticket, _)| Some(ticket) == target.ticket)
             && driver.conf().is_of(&target.voters, &target.learners);
-        if is_informed && may_act && !is_fenced {
+        // A leader that leaves transfers its leadership first, and its successor verifies.
+        let is_verified =
+            || !target.voters.contains(&driver.id()) || self.may_give_up_copies(replica.log().raft_group());
+        if is_informed && may_act && !is_fenced && is_verified() {
             let here =
                 view.partition(replica.log().raft_group()).and_then(|(_, placed)| placed.on(self.node));
             let colocated = here.map(|replica| replica.id).filter(|id| *id != driver.id());

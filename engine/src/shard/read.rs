@@ -5,7 +5,6 @@
 use super::Shard;
 use crate::partition::{Partition, ReadFrom, TailRead};
 use crate::partition_name::log_partition;
-use crate::raft_replica::is_sole_replica;
 use crate::stored_offsets::first_record;
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -132,7 +131,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    async fn locate_corruption(self: &Rc<Self>, partition: &Rc<Partition<B>>) {
+    pub(super) async fn locate_corruption(self: &Rc<Self>, partition: &Rc<Partition<B>>) {
         let shard = self.clone();
         let partition = partition.clone();
         // Use a separate task, so that a cancelled read does not leave this half done.
@@ -143,7 +142,7 @@ impl<B: IoBackend> Shard<B> {
                 .find_corruption(&shard.backend, shard.log.budget(), partition.log.log_start())
                 .await;
             let Some(found) = found.filter(|_| !partition.closed.get()) else { return };
-            if !is_sole_replica(&partition.log) {
+            if !shard.has_only_copy(&partition) {
                 return shard.fail_over_corrupt_replica(&partition, &found);
             }
             let corruption = &found.corruption;

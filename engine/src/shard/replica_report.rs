@@ -23,6 +23,9 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// The shard shuts down.
     pub async fn replica_report(&self, scope: ReplicaReportScope) -> Result<Vec<ReplicaReport>> {
+        if scope != ReplicaReportScope::Led {
+            self.wait_for_file_check().await;
+        }
         let state = self
             .internal_raft_groups()
             .filter_map(|raft_group| self.with_replica(raft_group, |one| self.replica_status(one)));
@@ -69,7 +72,9 @@ impl<B: IoBackend> Shard<B> {
             group: raft_group,
             replica: id,
             serves: matches!(Role::of(Some(driver), log), Role::Leader(_)),
+            is_damaged: log.corrupt_range().is_some(),
             is_whole: log.is_complete()
+                && !log.has_diverged.get()
                 && !self.jobs.catch_up.is_writing(raft_group)
                 && !self.jobs.catch_up.is_backfilling(raft_group),
             applied: driver.applied_index().0,

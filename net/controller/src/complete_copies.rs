@@ -17,6 +17,20 @@ pub(crate) fn is_complete_copy(report: &ReplicaReport, index: u64) -> bool {
     report.is_whole && !report.is_damaged && report.applied >= index
 }
 
+/// A partition's only copy, if that is corrupt and no replica that is being added has all records. Only
+/// `flumen repair` on its node can then end a reassignment that copies it.
+pub(crate) fn corrupt_only_copy<'a>(
+    view: &MetadataView,
+    partition: &'a Partition,
+    reports: &ReplicaReports,
+) -> Option<&'a Replica> {
+    let only = view.only_copy(partition)?;
+    let is_corrupt = reports.of_replica(partition, only).is_some_and(|one| one.is_damaged);
+    let has_successor =
+        reports.of(partition.raft_group).iter().any(|(_, one)| is_complete_copy(one, FIRST_INDEX));
+    (is_corrupt && !has_successor).then_some(only)
+}
+
 /// Whether a command gives a replica up, and the operator has not accepted a loss.
 fn disowns(command: &Command, view: &MetadataView, partition: &Partition, replica: &Replica) -> bool {
     match command {

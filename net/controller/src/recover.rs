@@ -3,6 +3,7 @@
 //! replica with the newest log becomes the only voter; the cluster then re-replicates as after any failure.
 //! It is safe to interrupt and repeat.
 
+use crate::complete_copies::corrupt_only_copy;
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use crate::replica_reports::ReplicaReports;
 use flumen_engine::PartitionName;
@@ -167,6 +168,10 @@ async fn force_reconfigurations<B: IoBackend>(
 /// group whose only remaining replica is corrupt is left unchanged, since an operator may want its files.
 fn loss_of(view: &MetadataView, raft_group: RaftGroupId, reports: &ReplicaReports) -> Option<LossPlan> {
     let assigned = view.partition(raft_group);
+    if assigned.is_some_and(|(_, assigned)| corrupt_only_copy(view, assigned, reports).is_some()) {
+        // `flumen repair` gives up only its corrupt records, and an unfinished copy lacks far more.
+        return None;
+    }
     let is_current = |one: &ReplicaReport| {
         assigned
             .is_none_or(|(_, assigned)| assigned.replicas.iter().any(|replica| replica.id.0 == one.replica))

@@ -25,8 +25,7 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
     if shard.is_offline(&view) {
         status["offline"] = if shard.drive_state().has_failed { "failed" } else { "replaced" }.into();
     }
-    status["partitions_damaged"] =
-        shard.partitions().iter().filter(|one| one.corruption().is_some()).count().into();
+    status["partitions_damaged"] = shard.partitions().iter().filter(|one| one.is_corrupt()).count().into();
     let retention = shard.jobs().retention.status();
     status["retention_held_bytes"] =
         Value::from_iter(retention.held_bytes.iter().map(|(reason, bytes)| (reason.name(), *bytes)));

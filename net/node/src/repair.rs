@@ -65,13 +65,13 @@ pub async fn accept<B: IoBackend>(
         )
     })?;
     let node = superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node);
-    if place.replicas.iter().any(|replica| replica.node != node) {
+    let Some(own) = view.only_copy(place).filter(|replica| replica.node == node) else {
         let message = "this directory belongs to a node of a cluster, and other replicas have the records; \
              nothing was discarded";
         return Err(Error::new(Code::InvalidRequest, message));
-    }
+    };
     let raft_group = place.raft_group;
-    let shard_id = place.shard();
+    let shard_id = own.shard;
     // The node's configuration is unknown here. It may retain forever what the built-in default would delete
     // during the repair.
     let topic_defaults = TopicSettings::default().altered([("retention.ms", "-1")])?;

@@ -173,7 +173,7 @@ async fn of_shard<B: IoBackend>(shard: &Rc<Shard<B>>) -> ShardReport {
             log_start: partition.log_start(),
             high_watermark: partition.high_watermark(),
         });
-        partitions_corrupt += usize::from(partition.corruption().is_some());
+        partitions_corrupt += usize::from(partition.is_corrupt());
         producer_states += partition.producer_count();
     });
     let status = status.await;

@@ -2,6 +2,7 @@
 //! are discarded only by [`Repairer::repair`], at an operator's request, or if they are below the log start
 //! offset. Repair writes to a data file only to seal the active segment.
 
+mod file_check;
 pub(super) mod index_rebuild;
 pub(super) mod missing_timestamps;
 mod rewrite;
@@ -46,6 +47,8 @@ pub(super) struct RepairState {
     suspects: BTreeSet<u64>,
     /// The segments to rewrite from another replica, each with its corrupt range once that is known.
     rewrites: BTreeMap<u64, Option<RewriteRange>>,
+    /// The end offset of the last segment whose file is missing, on the only replica.
+    missing_below: u64,
 }
 
 impl RepairState {

@@ -2,7 +2,7 @@
 //! blocks them. No I/O.
 
 use super::PlanState;
-use crate::complete_copies::is_complete_copy;
+use crate::complete_copies::{corrupt_only_copy, is_complete_copy};
 use crate::replica_reports::ReplicaReports;
 use flumen_engine::metadata::{MetadataView, Node, NodeState, Partition, Replica};
 use flumen_model::NodeId;
@@ -16,6 +16,11 @@ pub(super) fn is_complete(
     reports: &ReplicaReports,
 ) -> Option<u64> {
     let ticket = partition.reassignment.as_ref()?.ticket;
+    if corrupt_only_copy(view, partition, reports).is_some_and(|only| partition.target_replicas() == [*only])
+    {
+        // A cancellation. That replica may have no leadership to confirm it with, and nothing depends on others.
+        return Some(ticket);
+    }
     let fence = reports.fence(partition.raft_group, ticket)?;
     let has_all = |replica: &Replica| {
         reports.of_replica(partition, replica).is_some_and(|one| is_complete_copy(one, fence))
@@ -62,7 +67,18 @@ pub(super) fn obstacles(
                  cancel them"
             ));
         }
-        let is_stranded = |one: &&Partition| awaits(one) && reports.leader(one.raft_group).is_none();
+        let corrupt_on = |one: &Partition| corrupt_only_copy(view, one, reports).map(|only| only.node);
+        if let Some(one) = reassigning.iter().find(|one| corrupt_on(one) == Some(id)) {
+            let (topic, _) = view.partition(one.raft_group)?;
+            let name = format!("{}/{}", topic.name, one.number);
+            return Some(format!(
+                "node {id} has the only copy of {name}, which is corrupt and cannot be reassigned; stop the \
+                 node, run `flumen repair DIRECTORY --accept-loss {name}` there, and start it"
+            ));
+        }
+        let is_stranded = |one: &&Partition| {
+            awaits(one) && reports.leader(one.raft_group).is_none() && corrupt_on(one).is_none()
+        };
         if reassigning.iter().any(is_stranded) {
             return Some(format!(
                 "node {id} is waiting for partitions that have no leader; start the offline nodes, or \
@@ -97,7 +113,7 @@ pub(super) fn obstacles(
                 *id,
                 format!(
                     "{directory} on node {id} is still full, and no other drive can take its replicas; add a \
-                     drive or a node, or shorten retention"
+                     drive or a node, or lower retention.ms"
                 ),
             )
         });

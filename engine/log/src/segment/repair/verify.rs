@@ -74,6 +74,22 @@ impl VerifyVisitor for Findings {
     }
 }
 
+/// A visitor that limits the rate of a scan, and notes only whether it has found corruption.
+struct PacedScan<P> {
+    pace: P,
+    is_corrupt: bool,
+}
+
+impl<P: FnMut(usize) -> Duration> VerifyVisitor for PacedScan<P> {
+    fn on_corruption(&mut self, _: SegmentCorruption) {
+        self.is_corrupt = true;
+    }
+
+    fn read(&mut self, bytes: usize) -> Duration {
+        (self.pace)(bytes)
+    }
+}
+
 impl Findings {
     /// Whether the index is corrupt.
     pub(in crate::segment) fn in_index(&self) -> bool {
@@ -108,6 +124,23 @@ impl<B: IoBackend> Repairer<'_, B> {
             next_offset = Some(view.end_offset());
             SegmentScan::new(self.segments, backend, budget, view, visitor).run().await;
         }
+    }
+
+    /// Verifies the first segment with records from `from` on, and returns its end offset. `pace` gives the
+    /// pause after a read of so many bytes. Corruption is left to [`Repairer::find_corruption`].
+    pub async fn verify_segment(
+        self,
+        backend: &B,
+        budget: &ReadBudget,
+        from: Offset,
+        pace: impl FnMut(usize) -> Duration,
+    ) -> Option<Offset> {
+        let view = self.segments.view_at(from.0).filter(|view| view.end_offset() > from.0)?;
+        let (base_offset, end_offset) = (view.base_offset(), view.end_offset());
+        let mut scan = PacedScan { pace, is_corrupt: false };
+        SegmentScan::new(self.segments, backend, budget, view, &mut scan).run().await;
+        self.segments.inner_mut().repair.suspects.extend(scan.is_corrupt.then_some(base_offset));
+        Some(Offset(end_offset))
     }
 
     /// Verifies the segments in which reads have failed since the last call, so that a transient read error

@@ -4,6 +4,7 @@
 
 use super::replace::recreate_empty;
 use super::{Metadata, Outcome, ids_exhausted};
+use crate::metadata::NodeState;
 use crate::metadata::factor::ReplicationFactor;
 use crate::metadata::topic::{Partition, PartitionReassignment, Replica, Replicas, ShardAddress, Topic};
 use crate::metadata::topology::Assignment;
@@ -30,6 +31,14 @@ impl IdAllocator {
 }
 
 impl MetadataView {
+    /// A partition's replica if no other can have all records: any others are being added, or on lost nodes.
+    pub fn only_copy<'a>(&self, partition: &'a Partition) -> Option<&'a Replica> {
+        let is_lost =
+            |replica: &Replica| self.node(replica.node).is_some_and(|one| one.state == NodeState::Lost);
+        let mut copies = partition.replicas.iter().filter(|one| !partition.is_adding(one) && !is_lost(one));
+        copies.next().filter(|_| copies.next().is_none())
+    }
+
     /// Checks whether a partition's replicas can be placed on these shards.
     ///
     /// # Errors
