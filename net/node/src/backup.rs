@@ -1,6 +1,7 @@
 //! `flumen backup`: copies a running node or cluster into the data directory of a standalone node. Repeated
 //! runs are incremental, and each takes effect as a whole or not at all.
 
+mod continuity;
 mod cut;
 mod destination;
 pub(crate) mod label;
@@ -35,6 +36,8 @@ pub struct BackupOutcome {
     pub is_committed: bool,
     /// The time of the backup that the directory had before.
     pub previous: Option<UnixMillis>,
+    /// Term ids could not show that the source continues the history of that backup.
+    pub is_history_unproven: bool,
 }
 
 /// Creates or updates a backup in the data directory of `config`.

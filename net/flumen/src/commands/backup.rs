@@ -297,6 +297,12 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
             units::duration(began.elapsed())
         ),
     });
+    if backup.is_history_unproven {
+        print::note(
+            "note: only offsets and topic ids were compared with the earlier backup, so a return of the source \
+             to a disk snapshot may go unnoticed; see \"Backups of another history\" in docs/reference/durability.md",
+        );
+    }
     for topic in &backup.deleted {
         print::note(&format!("note: topic {topic} was deleted during the backup, and is not part of it"));
     }

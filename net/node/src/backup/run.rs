@@ -31,12 +31,19 @@ pub(super) struct Run<'a, B: IoBackend> {
     /// The partitions that the last cut has lost records of.
     outdated: BTreeSet<RaftGroupId>,
     deleted: BTreeSet<String>,
+    is_history_unproven: bool,
 }
 
 impl<'a, B: IoBackend> Run<'a, B> {
     pub(super) fn new(destination: &'a Destination<'a, B>, source: &'a mut dyn BackupSource) -> Self {
         let source = HoldingSource::new(destination.backend, source, &destination.config.data);
-        Run { destination, source, outdated: BTreeSet::new(), deleted: BTreeSet::new() }
+        Run {
+            destination,
+            source,
+            outdated: BTreeSet::new(),
+            deleted: BTreeSet::new(),
+            is_history_unproven: false,
+        }
     }
 
     /// Copies the source, whose recent metadata is `view`.
@@ -48,6 +55,7 @@ impl<'a, B: IoBackend> Run<'a, B> {
 
     async fn copy_cuts(&mut self, mut view: MetadataView) -> Result<BackupOutcome> {
         let backend = self.destination.backend;
+        self.destination.check_files().await?;
         let mut cuts = 0;
         loop {
             self.source.hold(self.copied_ends(&view)).await;
@@ -69,6 +77,7 @@ impl<'a, B: IoBackend> Run<'a, B> {
 
     async fn copy_cut(&mut self, cut: Cut, moment: UnixMillis) -> Result<BackupOutcome> {
         let Destination { backend, config, superblock, previous, shards } = self.destination;
+        self.is_history_unproven |= !self.destination.check_history(&cut)? && previous.moment.is_some();
         let Cut { offsets, metadata, machine, partitions, mut transactional } = cut;
         let committed = Offsets::restore(&offsets.machine)?;
         self.check_tiered(&machine.view(), &partitions)?;
@@ -119,6 +128,7 @@ impl<'a, B: IoBackend> Run<'a, B> {
             deleted: BTreeSet::new(),
             is_committed,
             previous: previous.moment,
+            is_history_unproven: self.is_history_unproven,
         })
     }
 
