@@ -327,6 +327,9 @@ pub trait File: Clone + 'static {
 
     /// Whether the file has no name any more. Its contents are lost when it is closed.
     fn is_unlinked(&self) -> io::Result<bool>;
+
+    /// Its device and inode. Two open files have the same only if they are one file.
+    fn identity(&self) -> io::Result<(u64, u64)>;
 }
 
 /// A listening socket. Dropping it stops accepting.

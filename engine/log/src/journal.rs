@@ -12,6 +12,7 @@ mod file;
 mod frame;
 mod idle_timer;
 mod image;
+mod in_place;
 mod parse;
 mod plan;
 mod prewrite;

@@ -105,6 +105,10 @@ impl<O: File, G: File> File for Any<O, G> {
     fn is_unlinked(&self) -> io::Result<bool> {
         dispatch!(self, file => file.is_unlinked())
     }
+
+    fn identity(&self) -> io::Result<(u64, u64)> {
+        dispatch!(self, file => file.identity())
+    }
 }
 
 impl<O: Listener, G: Listener> Listener for Any<O, G> {

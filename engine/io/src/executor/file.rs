@@ -218,4 +218,8 @@ impl File for CoreFile {
     fn is_unlinked(&self) -> io::Result<bool> {
         blocking::is_unlinked(self.0.file.as_raw_fd())
     }
+
+    fn identity(&self) -> io::Result<(u64, u64)> {
+        blocking::identity(self.0.file.as_raw_fd())
+    }
 }

@@ -306,4 +306,8 @@ impl File for GlommioFile {
     fn is_unlinked(&self) -> io::Result<bool> {
         calls::is_unlinked(self.0.plain.fd())
     }
+
+    fn identity(&self) -> io::Result<(u64, u64)> {
+        calls::identity(self.0.plain.fd())
+    }
 }

@@ -186,4 +186,8 @@ impl File for MemFile {
     fn is_unlinked(&self) -> io::Result<bool> {
         Ok(!self.0.backend.disk().tree().is_linked(self.0.inode))
     }
+
+    fn identity(&self) -> io::Result<(u64, u64)> {
+        Ok((0, self.0.inode))
+    }
 }

@@ -117,6 +117,11 @@ pub(crate) fn is_unlinked(fd: RawFd) -> io::Result<bool> {
     Ok(stat(fd)?.st_nlink == 0)
 }
 
+/// The device and inode of an open file. Never blocks for long.
+pub(crate) fn identity(fd: RawFd) -> io::Result<(u64, u64)> {
+    stat(fd).map(|stat| (stat.st_dev, stat.st_ino))
+}
+
 fn stat(fd: RawFd) -> io::Result<libc::stat> {
     // SAFETY: all zeros is a valid `stat`.
     let mut stat: libc::stat = unsafe { std::mem::zeroed() };

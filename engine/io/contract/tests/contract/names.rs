@@ -12,8 +12,10 @@ pub(crate) fn an_open_file_is_unlinked_after_its_removal_but_not_after_a_rename<
         let file = backend.open(&dir.join("a"), Access::WRITE).await.unwrap();
         backend.rename(&dir.join("a"), &dir.join("b")).await.unwrap();
         assert!(!file.is_unlinked().unwrap());
+        let reopen = async || backend.open(&dir.join("b"), Access::WRITE).await.unwrap().identity().unwrap();
+        assert_eq!(reopen().await, file.identity().unwrap());
         backend.remove_file(&dir.join("b")).await.unwrap();
-        backend.open(&dir.join("b"), Access::WRITE).await.unwrap();
+        assert_ne!(reopen().await, file.identity().unwrap());
         assert!(file.is_unlinked().unwrap());
     });
 }
