@@ -1,5 +1,6 @@
 //! The running shards of one core, with their inputs: metadata updates and client connections.
 
+use crate::NodeConfig;
 use crate::assembly::NodeContext;
 use crate::cluster::cluster_id;
 use crate::core_message::{Channels, CoreMessage};
@@ -226,7 +227,11 @@ async fn open_shard<B: IoBackend>(
         seed: backend.entropy(),
     };
     let began = backend.now();
-    let (shard, scan) = match Shard::open(backend.clone(), config).await {
+    let mut opened = Shard::open(backend.clone(), config.clone()).await;
+    if opened.is_err() && release_reserves(backend, context, superblock, index).await {
+        opened = Shard::open(backend.clone(), config).await;
+    }
+    let (shard, scan) = match opened {
         Ok(opened) => opened,
         Err(error) => return Err(record_failure(backend, data.all(), index, error).await),
     };
@@ -267,4 +272,25 @@ async fn open_shard<B: IoBackend>(
     let report = move |report| channels.send(0, CoreMessage::Report(report));
     drop(backend.spawn(shard.clone().run_metadata_follower(inbox.clone(), report)));
     Ok(RunningShard { shard, server, incoming, inbox })
+}
+
+/// Deletes the reserve files of a full drive, because each start needs space for a journal file. Returns whether
+/// the drive was full. The shards create them again once there is space.
+async fn release_reserves<B: IoBackend>(
+    backend: &B,
+    context: &NodeContext,
+    superblock: &Superblock,
+    drive: usize,
+) -> bool {
+    let NodeConfig { data, limits, .. } = &context.config;
+    let needed = superblock.journal_file_bytes * superblock.shards_in(drive).count() as u64;
+    if !backend.space(&data.all()[drive]).await.is_ok_and(|space| space.free < needed) {
+        return false;
+    }
+    tracing::warn!(directory = %data.all()[drive].display(), "the disk is full; using its reserve to start");
+    for shard in superblock.shards_in(drive) {
+        // Another core may have deleted it.
+        let _ = backend.remove_file(&shard_spec(data, superblock, shard, limits).reserve_path()).await;
+    }
+    true
 }

@@ -5,7 +5,7 @@
 //! Produce requests are accepted again only once the reserve is recreated. That proves that there is space,
 //! even if a quota is smaller than the filesystem. This module never decides which records are deleted.
 
-use super::ShardLog;
+use super::{ShardLog, ShardLogSpec};
 use crate::raft_group_log::RaftGroupLog;
 use crate::segment::write_failed;
 use flumen_io::{Access, File, IoBackend, PathKind};
@@ -102,6 +102,13 @@ impl<B: IoBackend> DiskSpace<B> {
     }
 }
 
+impl ShardLogSpec {
+    /// The path of the reserve file.
+    pub fn reserve_path(&self) -> PathBuf {
+        self.dir.join("reserve")
+    }
+}
+
 impl<B: IoBackend> ShardLog<B> {
     /// Whether produce requests are rejected for lack of disk space.
     pub fn is_full(&self) -> bool {
@@ -191,7 +198,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// descriptor is left for that.
     async fn ensure_journal_descriptor(&self) {
         if self.journal.free_files() == 0 {
-            let path = self.reserve_path();
+            let path = self.spec.reserve_path();
             drop(
                 self.open_files
                     .try_with_descriptor(&self.backend, || self.backend.open(&path, Access::READ))
@@ -215,13 +222,9 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(space.free)
     }
 
-    fn reserve_path(&self) -> PathBuf {
-        self.spec.dir.join("reserve")
-    }
-
     /// Adopts the reserve file of an earlier run, or creates one if there is space for it.
     async fn ensure_reserve(&self, free: u64) -> Result<()> {
-        let path = self.reserve_path();
+        let path = self.spec.reserve_path();
         let bytes = self.spec.reserve_bytes;
         if bytes == 0 {
             self.release_reserve().await?;
@@ -265,7 +268,7 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Deletes the reserve file.
     async fn release_reserve(&self) -> Result<()> {
-        let path = self.reserve_path();
+        let path = self.spec.reserve_path();
         match self.open_files.with_descriptor(&self.backend, || self.backend.remove_file(&path)).await {
             Ok(()) if self.space.reserve.replace(false) => {
                 tracing::warn!(
