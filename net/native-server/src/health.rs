@@ -208,6 +208,7 @@ fn cluster_status<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value 
     });
     if shard.controller().is_some() {
         value["whole"] = cluster_overview(shard, view);
+        value["warnings"] = shard.warnings().current(shard.backend().now()).into();
         value["clock_skew_ms"] = status.clock_skew_ms.into();
         value["mismatches"] = status.mismatches.iter().map(ToString::to_string).collect();
     }

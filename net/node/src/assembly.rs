@@ -156,7 +156,7 @@ async fn serve<B: IoBackend>(
     drop(backend.spawn(receive_messages(core_shards.clone(), channels.clone())));
     let mode = ModeFollower::new(context, (&first_shard, router), &superblock, marker);
     let mut startup = pin!(async {
-        membership.start(backend, context, &first_shard, router, channels).await?;
+        membership.start(backend, context, &core_shards, router, channels).await?;
         core_shards.wait_for_confirmation(directory.is_new).await;
         mode.start().await
     });
@@ -185,7 +185,7 @@ async fn serve<B: IoBackend>(
             .await?;
     let kafka = listeners.as_ref().map(KafkaListeners::addresses).unwrap_or_default();
     let listening = Listening { native: listener.local_addr(), kafka };
-    membership.announce(backend, context, &first_shard, &listening).await;
+    membership.announce(backend, context, &core_shards, &listening).await;
     ShardReporter::start(context, &superblock, &first_shard, router).await;
     context.observer.ready(listening);
     let shards = core_shards.shards();

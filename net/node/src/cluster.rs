@@ -11,13 +11,17 @@ use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_KNOWN, FEATURES_OF_MEMBERS, Member, Superblock};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_peers::{Identity, Roster, Secret, introduce, verify_membership};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The delay between attempts to reach all initial members.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Members that run have responded by then.
+const FIRST_RESPONSE_TIME: Duration = Duration::from_millis(50);
 /// One in this many failed attempts is logged.
 const LOG_EVERY_ATTEMPTS: u32 = 40;
 
@@ -151,16 +155,19 @@ async fn refuse_used<B: IoBackend>(backend: &B, config: &NodeConfig, superblock:
 async fn form_cluster<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
-    roster: &Roster,
+    roster: &Rc<Roster>,
     is_stopping: impl Fn() -> bool,
 ) -> Result<(uuid::Uuid, Member)> {
+    let responses = keep_identifying(backend, cluster, roster);
     for attempt in 0u32.. {
-        let identified = match identify_members(backend, cluster, roster).await {
-            Ok(identified) => agree_on_cluster(backend, roster, identified).await,
-            Err(error) => Err(error),
-        };
-        match identified {
-            Ok(identified) => return Ok(identified),
+        backend.sleep(if attempt == 0 { FIRST_RESPONSE_TIME } else { RETRY_INTERVAL }).await;
+        let latest = responses.borrow().clone();
+        let absent = latest.values().find_map(|response| response.clone().err());
+        let identified =
+            latest.into_iter().filter_map(|(node, response)| Some((node, response.ok()?))).collect();
+        refuse_if_removed(backend, cluster, roster, &identified).await?;
+        match agree_on_cluster(backend, roster, identified, absent).await {
+            Ok(agreed) => return Ok(agreed),
             Err(error) if attempt.is_multiple_of(LOG_EVERY_ATTEMPTS) => {
                 tracing::info!(
                     %error,
@@ -172,42 +179,107 @@ async fn form_cluster<B: IoBackend>(
         if is_stopping() {
             return Err(Error::new(Code::Closed, "the node is shutting down"));
         }
-        backend.sleep(RETRY_INTERVAL).await;
     }
     unreachable!("the loop retries forever")
 }
+
+/// Initial members, each with the address at which it has responded.
+type Identified = BTreeMap<NodeId, (SocketAddr, Identity)>;
 
 /// Requests the identity of each other initial member in turn.
 pub(crate) async fn identify_members<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
     roster: &Roster,
-) -> Result<BTreeMap<NodeId, (SocketAddr, Identity)>> {
-    let mut identified = BTreeMap::new();
+) -> Result<Identified> {
+    let mut identified = Identified::new();
     for (&node, at) in cluster.members.iter().filter(|(node, _)| Some(**node) != cluster.node) {
-        let introduce_at = async |address| {
-            let identity = introduce(backend, roster, address).await.map_err(|error| {
-                Error::new(error.code, format!("node {node} at {}:{}: {}", at.host, at.port, error.message))
-            })?;
-            if identity.node != Some(node) || identity.directory == roster.me().directory {
-                let is = identity.node.map_or("a node without an id".to_owned(), |is| format!("node {is}"));
-                let message = format!("found {is} at {}:{}, but expected node {node}", at.host, at.port);
-                return Err(Error::new(Code::InvalidRequest, message));
-            }
-            Ok((address, identity))
-        };
-        identified.insert(node, try_each(&*cluster.resolver, at, introduce_at).await?);
+        identified.insert(node, identify(backend, roster, &*cluster.resolver, node, at).await?);
     }
     Ok(identified)
 }
 
-/// Determines the cluster id once all initial members have responded. It is the first node's directory id,
-/// unless some members already belong to a cluster. These must then accept this node as a member. If it has
-/// lost its disk they eventually will, since its introduction has started the replacement.
+/// The latest result for each other initial member.
+type Responses = RefCell<BTreeMap<NodeId, Result<(SocketAddr, Identity)>>>;
+
+/// Keeps requesting the identities of the other initial members, while the result exists. Each has its own task,
+/// so that a silent one does not let this node's claim to its id expire at the others.
+fn keep_identifying<B: IoBackend>(
+    backend: &B,
+    cluster: &ClusterConfig,
+    roster: &Rc<Roster>,
+) -> Rc<Responses> {
+    let responses = Rc::<Responses>::default();
+    for (&node, at) in cluster.members.iter().filter(|(node, _)| Some(**node) != cluster.node) {
+        let pending =
+            Error::new(Code::NotReady, format!("node {node} at {}:{} has not responded", at.host, at.port));
+        responses.borrow_mut().insert(node, Err(pending));
+        let core = backend.clone();
+        let roster = roster.clone();
+        let resolver = cluster.resolver.clone();
+        let at = at.clone();
+        let responses = Rc::downgrade(&responses);
+        drop(backend.spawn(async move {
+            while responses.strong_count() > 0 {
+                let response = identify(&core, &roster, &*resolver, node, &at).await;
+                responses.upgrade().inspect(|all| drop(all.borrow_mut().insert(node, response)));
+                core.sleep(RETRY_INTERVAL).await;
+            }
+        }));
+    }
+    responses
+}
+
+async fn identify<B: IoBackend>(
+    backend: &B,
+    roster: &Roster,
+    resolver: &dyn Names,
+    node: NodeId,
+    at: &Address,
+) -> Result<(SocketAddr, Identity)> {
+    let introduce_at = async |address| {
+        let identity = introduce(backend, roster, address).await.map_err(|error| {
+            Error::new(error.code, format!("node {node} at {}:{}: {}", at.host, at.port, error.message))
+        })?;
+        if identity.node != Some(node) || identity.directory == roster.me().directory {
+            let is = identity.node.map_or("a node without an id".to_owned(), |is| format!("node {is}"));
+            let message = format!("found {is} at {}:{}, but expected node {node}", at.host, at.port);
+            return Err(Error::new(Code::InvalidRequest, message));
+        }
+        Ok((address, identity))
+    };
+    try_each(resolver, at, introduce_at).await
+}
+
+/// Fails if a member says that this node's id was removed from the cluster. It would wait forever.
+async fn refuse_if_removed<B: IoBackend>(
+    backend: &B,
+    cluster: &ClusterConfig,
+    roster: &Roster,
+    identified: &Identified,
+) -> Result<()> {
+    let member = identified.values().find_map(|(address, identity)| Some((*address, identity.cluster?)));
+    let Some(member) = member else { return Ok(()) };
+    if !crate::join::was_removed(backend, cluster, roster, member).await {
+        return Ok(());
+    }
+    let message = format!(
+        "node {} was removed from its cluster, and its id is never used again; start it without --node and \
+         --initial-cluster, and with `--join {}`",
+        cluster.node.unwrap_or_default(),
+        member.0
+    );
+    Err(Error::new(Code::InvalidSetting, message))
+}
+
+/// Determines the cluster id. It is the first node's directory id, unless some members already belong to a
+/// cluster. These must then accept this node as a member. If it has lost its disk they eventually will, since its
+/// introduction has started the replacement. Only then may an initial member be `absent`: it may have been removed.
 async fn agree_on_cluster<B: IoBackend>(
     backend: &B,
     roster: &Roster,
-    identified: BTreeMap<NodeId, (SocketAddr, Identity)>,
+    identified: Identified,
+    absent: Option<Error>,
 ) -> Result<(uuid::Uuid, Member)> {
     let me = roster.me();
     let node = me.node.expect("an initial member has a node id");
@@ -221,6 +293,8 @@ async fn agree_on_cluster<B: IoBackend>(
     }
     if is_replacement {
         known.remove(&node);
+    } else if let Some(error) = absent {
+        return Err(error);
     }
     Ok((id, Member { node, known: known.into_iter().collect() }))
 }

@@ -102,6 +102,11 @@ impl<B: IoBackend> CoreShards<B> {
         &self.shards[&CONTROLLER].shard
     }
 
+    /// `None` on a standalone node. First core only.
+    pub(crate) fn old_copies(&self) -> Option<&Rc<OldCopyCheck<B>>> {
+        self.old_copies.as_ref()
+    }
+
     /// Gives the other nodes a moment to show that this one runs on an old copy. First core only.
     pub(crate) async fn wait_for_confirmation(&self, is_new: bool) {
         if let (Some(check), Some(peers)) = (&self.old_copies, &self.peers)

@@ -191,6 +191,9 @@ impl<B: IoBackend> NodeHeartbeats<B> {
             // The peer holds a token for up to an interval.
             let late_ns = age.saturating_sub(INTERVAL).as_nanos() as u64;
             peer.confirmed_at = Some(Mono(self.backend.now().0.saturating_sub(late_ns)));
+            // The sender has run after this node sent the token.
+            let sent_at = Mono(self.backend.now().0.saturating_sub(age.as_nanos() as u64));
+            self.old_copies.note_running(node, &heartbeat.positions, sent_at);
         }
         drop(peers);
         if is_revoked {

@@ -1,22 +1,25 @@
 //! Membership inquiries, which return a node's id and the cluster's member list. An empty directory joins
 //! with one. A member sends one when it knows no controller, since all nodes that it knew may have been
 //! replaced while it was offline; this is also how it learns that it was removed. Both sides of an inquiry
-//! learn each other's current address.
+//! learn each other's current address. The response also tells a copy of a node that it is one.
+
+mod inquirer;
+
+pub(crate) use inquirer::Inquirer;
 
 use crate::addresses::try_each;
-use crate::assembly::NodeContext;
 use crate::cluster::ClusterConfig;
+use crate::old_copies::{Evidence, OldCopyCheck, StopReason};
 use crate::peers::PeerLinks;
 use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Address, JoinNode, Member, MetadataView, NodeState, TopologyChange};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Kind, NodeId, RaftGroupId, Result};
-use flumen_peers::{Identity, Roster, inquire};
+use flumen_peers::{Identity, Roster, inquire, inquire_as};
 use flumen_rpc::{ChangeMetadata, Router};
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
-use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -26,10 +29,8 @@ use uuid::Uuid;
 const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// One in this many failed attempts is logged.
 const LOG_EVERY_ATTEMPTS: usize = 40;
-/// How often a member checks whether it needs to send an inquiry.
-const INQUIRY_INTERVAL: Duration = Duration::from_secs(1);
-/// A non-voter sends an inquiry once in this many checks, even if it knows a controller.
-const NON_VOTER_CHECK_EVERY: usize = 5;
+/// The status names a copy that has stopped for this long.
+const WARNING_TIME: Duration = Duration::from_secs(3600);
 
 /// The members of a cluster, as one node knows them.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default)]
@@ -96,17 +97,42 @@ pub(crate) struct InquiryHandler<B: IoBackend> {
     pub(crate) peers: Weak<PeerLinks<B>>,
     pub(crate) shard: Weak<Shard<B>>,
     pub(crate) router: Weak<Router<B>>,
+    pub(crate) old_copies: Rc<OldCopyCheck<B>>,
 }
 
 impl<B: IoBackend> InquiryHandler<B> {
     pub(crate) async fn handle(self: Rc<Self>, identity: Identity, request: Bytes) -> Vec<u8> {
-        let response = match rkyv::from_bytes::<Address, Failure>(&request) {
-            Ok(address) => self.admit(identity, address).await,
-            Err(failure) => Err(unreadable(failure)),
+        let response = match (rkyv::from_bytes::<Address, Failure>(&request), StopReason::of(&request)) {
+            (Ok(address), None) => self.admit(identity, address).await,
+            (Ok(address), Some(reason)) => Ok(self.warn_of_copy(identity, &address, reason)),
+            (Err(failure), _) => Err(unreadable(failure)),
         };
-        rkyv::to_bytes::<Failure>(&response.unwrap_or_else(InquiryResponse::Refused))
-            .expect("serializing to memory cannot fail")
-            .to_vec()
+        let response = rkyv::to_bytes::<Failure>(&response.unwrap_or_else(InquiryResponse::Refused))
+            .expect("serializing to memory cannot fail");
+        self.old_copies.evidence_for(identity.node.unwrap_or_default()).prepend_to(&response)
+    }
+
+    /// Names a copy of a member that is stopping. The node may look merely offline, or healthy.
+    fn warn_of_copy(&self, identity: Identity, at: &Address, reason: StopReason) -> InquiryResponse {
+        let response = InquiryResponse::Nodes(MemberList::default());
+        let Some((shard, node)) = self.shard.upgrade().zip(identity.node) else { return response };
+        let what = match reason {
+            StopReason::Outdated => "an old copy of its directory",
+            StopReason::Duplicate => "a copy of the directory on which it already runs",
+            StopReason::Replaced => "a directory that the cluster has replaced",
+        };
+        let warning = format!(
+            "node {node} was started at {}:{} on {what} within the last hour, and has stopped there: keep that \
+             directory, and see \"An old copy of a node\" in docs/recovery.md",
+            at.host, at.port
+        );
+        tracing::warn!("{warning}");
+        shard.warnings().set(
+            &format!("copy of node {node}"),
+            warning,
+            Some(shard.backend().now().plus(WARNING_TIME)),
+        );
+        response
     }
 
     async fn admit(&self, identity: Identity, address: Address) -> Result<InquiryResponse> {
@@ -118,7 +144,10 @@ impl<B: IoBackend> InquiryHandler<B> {
         let controller = shard.require_controller()?;
         let view = controller.view();
         let id = identity.node.unwrap_or_default();
-        peers.discover(&self.cluster, &view, &identity, address.clone());
+        // A second copy must not take the links away from the one that runs.
+        if !self.old_copies.is_running(id) {
+            peers.discover(&self.cluster, &view, &identity, address.clone());
+        }
         if !view.is_cluster() || view.node(shard.node()).is_none_or(|own| own.peer_address().is_none()) {
             return Err(Error::new(Code::NotReady, "the node at that address is still starting"));
         }
@@ -155,16 +184,42 @@ impl<B: IoBackend> InquiryHandler<B> {
     }
 }
 
+/// A response to an inquiry, with its sender.
+struct Answer {
+    identity: Identity,
+    response: InquiryResponse,
+    /// `None` from an earlier release.
+    evidence: Option<Evidence>,
+}
+
+fn inquiry_of(cluster: &ClusterConfig) -> Vec<u8> {
+    rkyv::to_bytes::<Failure>(&cluster.own_address()).expect("serializing to memory cannot fail").to_vec()
+}
+
 async fn send_inquiry<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
     roster: &Roster,
     address: SocketAddr,
-) -> Result<(Identity, InquiryResponse)> {
-    let request =
-        rkyv::to_bytes::<Failure>(&cluster.own_address()).expect("serializing to memory cannot fail");
-    let (identity, bytes) = inquire(backend, roster, address, &request).await?;
-    Ok((identity, rkyv::from_bytes::<InquiryResponse, Failure>(&bytes).map_err(unreadable)?))
+) -> Result<Answer> {
+    let (identity, bytes) = inquire(backend, roster, address, &inquiry_of(cluster)).await?;
+    let response = rkyv::from_bytes::<InquiryResponse, Failure>(&bytes).map_err(unreadable)?;
+    Ok(Answer { identity, response, evidence: Evidence::of(&bytes) })
+}
+
+/// Whether the member at an address knows that this node's id was removed from its cluster.
+pub(crate) async fn was_removed<B: IoBackend>(
+    backend: &B,
+    cluster: &ClusterConfig,
+    roster: &Roster,
+    (address, cluster_id): (SocketAddr, Uuid),
+) -> bool {
+    // With the cluster's id, the inquiry is no request to join.
+    let me = Identity { cluster: Some(cluster_id), ..roster.me() };
+    let Ok((_, bytes)) = inquire_as(backend, roster, &me, address, &inquiry_of(cluster)).await else {
+        return false;
+    };
+    matches!(rkyv::from_bytes::<InquiryResponse, Failure>(&bytes), Ok(InquiryResponse::Removed))
 }
 
 /// Requests admission to the cluster until this node has an id.
@@ -179,7 +234,8 @@ pub(crate) async fn request_admission<B: IoBackend>(
 ) -> Result<(NodeId, MemberList)> {
     for (attempt, at) in cluster.join.iter().cycle().enumerate().take_while(|_| !is_stopping()) {
         // A name may stand for several nodes, of which only some can admit this one yet.
-        let request_at = async |address| match send_inquiry(backend, cluster, roster, address).await?.1 {
+        let request_at = async |address| match send_inquiry(backend, cluster, roster, address).await?.response
+        {
             InquiryResponse::Refused(error) => Err(error),
             response => Ok(response),
         };
@@ -207,136 +263,4 @@ pub(crate) async fn request_admission<B: IoBackend>(
         backend.sleep(JOIN_RETRY_INTERVAL).await;
     }
     Err(Error::new(Code::Closed, "the node is shutting down"))
-}
-
-/// Sends inquiries whenever this node's member list may be stale. Stops the node if it is no longer a member.
-pub(crate) struct Inquirer<B: IoBackend> {
-    backend: B,
-    context: NodeContext,
-    peers: Rc<PeerLinks<B>>,
-    shard: Weak<Shard<B>>,
-    /// Addresses from the latest response that are not in the local metadata. They count only once a node
-    /// responds there.
-    hints: RefCell<Vec<Address>>,
-    /// Why the node must stop, once a response has shown it.
-    fatal: RefCell<Option<String>>,
-}
-
-impl<B: IoBackend> Inquirer<B> {
-    pub(crate) fn new(
-        backend: B,
-        context: NodeContext,
-        peers: Rc<PeerLinks<B>>,
-        shard: Weak<Shard<B>>,
-    ) -> Rc<Self> {
-        Rc::new(Inquirer {
-            backend,
-            context,
-            peers,
-            shard,
-            hints: RefCell::default(),
-            fatal: RefCell::default(),
-        })
-    }
-
-    /// Sends at most one periodic inquiry per second, to each candidate in turn, until the node stops.
-    pub(crate) async fn run(self: Rc<Self>) {
-        let Some(cluster) = &self.context.config.cluster else { return };
-        let mut sent = 0;
-        for turn in 0.. {
-            let Some(shard) = self.shard.upgrade().filter(|_| !self.context.handle.is_stopped()) else {
-                return;
-            };
-            let Some(view) = shard.controller().map(|controller| controller.view()) else { return };
-            if let Some(message) =
-                self.fatal.take().or_else(|| is_removed_or_lost(&view, shard.node()).then(|| self.removed()))
-            {
-                return self.context.observer.failed(Error::new(Code::InvalidSetting, message));
-            }
-            let targets = self.targets(cluster, &shard, &view, turn);
-            drop(shard);
-            if !targets.is_empty() {
-                // In the background: an old address may drop packets, and must not delay the other
-                // candidates.
-                drop(self.backend.spawn(self.clone().inquire(targets[sent % targets.len()], view)));
-                sent += 1;
-            }
-            self.backend.sleep(INQUIRY_INTERVAL).await;
-        }
-    }
-
-    /// The addresses to which an inquiry should be sent now.
-    fn targets(
-        &self,
-        cluster: &ClusterConfig,
-        shard: &Shard<B>,
-        view: &MetadataView,
-        turn: usize,
-    ) -> Vec<SocketAddr> {
-        let me = shard.node();
-        // A non-voter has no election timeout, so it never notices a missing leader.
-        let must_verify = turn.is_multiple_of(NON_VOTER_CHECK_EVERY)
-            && view.has_reassignments()
-            && !shard.voters().contains(&me);
-        // Until its new address is committed, it may know a controller that it cannot reach.
-        let recorded = view.node(me).and_then(|own| own.peer_address());
-        let has_moved = recorded.is_some_and(|recorded| *recorded != cluster.own_address());
-        let has_controller = shard.leader_of(RaftGroupId::METADATA).is_some() && !must_verify && !has_moved;
-        // The offline nodes may have declared this node lost and continued without it.
-        let others = view.nodes().iter().filter(|node| node.id != me && (!has_controller || node.offline));
-        let is_new = view.nodes().len() == 1 && turn < 2 * cluster.join.len();
-        let hints = self.hints.borrow();
-        let seeds = cluster.join.iter().filter(|_| !has_controller || is_new);
-        let all = seeds
-            .chain(hints.iter().filter(|_| !has_controller))
-            .chain(others.filter_map(|node| node.peer_address()));
-        all.flat_map(|at| cluster.resolver.resolve_all(&at.host, at.port)).collect()
-    }
-
-    async fn inquire(self: Rc<Self>, address: SocketAddr, view: MetadataView) {
-        let Some(cluster) = &self.context.config.cluster else { return };
-        let Ok((identity, response)) =
-            send_inquiry(&self.backend, cluster, self.peers.roster(), address).await
-        else {
-            return;
-        };
-        let reached = Address { host: address.ip().to_string(), port: address.port() };
-        self.peers.discover(cluster, &view, &identity, reached);
-        match response {
-            InquiryResponse::Removed => drop(self.fatal.replace(Some(self.removed()))),
-            InquiryResponse::Nodes(member_list)
-                if Some(member_list.cluster) == self.peers.roster().me().cluster =>
-            {
-                let others = member_list
-                    .nodes
-                    .iter()
-                    .filter(|listed| Some(listed.node) != self.peers.roster().me().node);
-                let moved = others.filter_map(|ListedNode { node, address, .. }| {
-                    address.clone().filter(|address| {
-                        view.node(*node).and_then(|node| node.peer_address()) != Some(address)
-                    })
-                });
-                self.hints.replace(moved.collect());
-                self.peers.update_member_list(member_list);
-            }
-            InquiryResponse::Nodes(MemberList { cluster, .. }) if view.nodes().len() == 1 => {
-                let data = self.context.config.data.display();
-                self.fatal.replace(Some(format!(
-                    "{data} belongs to a cluster of its own and cannot join cluster {cluster}; give \
-                     this node an empty directory"
-                )));
-            }
-            _ => {}
-        }
-    }
-
-    fn removed(&self) -> String {
-        let me = self.peers.roster().me().node.unwrap_or_default();
-        let data = self.context.config.data.display();
-        format!(
-            "node {me} was removed from its cluster; to reuse this machine, empty {data} and any further \
-             data directory, and start it with --join. After `flumen cluster recover`, they may have the \
-             only copy of lost records"
-        )
-    }
 }

@@ -14,6 +14,7 @@ mod directory;
 mod heartbeats;
 mod join;
 mod kafka;
+mod lost_replicas;
 mod membership;
 mod old_copies;
 mod peers;

@@ -1,13 +1,16 @@
 //! The membership of a node, standalone or clustered; the rest of the startup code need not know which. It
 //! joins the directory to its cluster, bootstraps the metadata, and announces the node's addresses.
 
-use crate::Listening;
 use crate::assembly::NodeContext;
 use crate::cluster::{self, ClusterConfig, advertised_address, identity};
 use crate::core_message::Channels;
+use crate::core_shards::CoreShards;
 use crate::join::{Inquirer, InquiryHandler};
+use crate::lost_replicas;
+use crate::old_copies::OldCopyCheck;
 use crate::peers::{PeerLinks, open_peer_listener, publish_members};
 use crate::replace::run_disk_replacement;
+use crate::{Handle, Listening};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Addresses, Announcement, Command, Init, Member, MetadataView, Outcome};
 use flumen_io::IoBackend;
@@ -16,11 +19,12 @@ use flumen_log::superblock::{
     FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature, Superblock,
 };
 use flumen_model::node::limits::FAILOVER_REPLICAS;
-use flumen_model::{Code, Error, NodeId, Result, UnixMillis};
+use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, UnixMillis};
 use flumen_peers::{PeerListener, Roster};
 use flumen_rpc::{ChangeMetadata, Router};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The delay before a failed step is retried.
@@ -40,6 +44,8 @@ struct ClusterMember<B: IoBackend> {
     config: ClusterConfig,
     peers: Rc<PeerLinks<B>>,
     listener: Rc<PeerListener<B>>,
+    /// The directory has become a member in this start.
+    has_just_joined: bool,
 }
 
 impl<B: IoBackend> Membership<B> {
@@ -70,6 +76,7 @@ impl<B: IoBackend> Membership<B> {
         peers.set_members(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         let listener = open_peer_listener(backend, context, cluster, peers.roster(), channels).await?;
         context.observer.waiting_for_peers();
+        let has_just_joined = superblock.member.is_none();
         let is_stopping = || context.handle.is_stopped();
         let superblock =
             cluster::join(backend, &context.config, cluster, &peers, superblock, is_stopping).await?;
@@ -79,7 +86,7 @@ impl<B: IoBackend> Membership<B> {
         peers.roster().set_me(identity(cluster.node, &superblock));
         Ok(Membership {
             superblock,
-            cluster: Some(ClusterMember { config: cluster.clone(), peers, listener }),
+            cluster: Some(ClusterMember { config: cluster.clone(), peers, listener, has_just_joined }),
         })
     }
 
@@ -101,12 +108,13 @@ impl<B: IoBackend> Membership<B> {
         &self,
         backend: &B,
         context: &NodeContext,
-        first_shard: &Rc<Shard<B>>,
+        core_shards: &CoreShards<B>,
         router: &Rc<Router<B>>,
         channels: &Channels<B>,
     ) -> Result<()> {
         let Superblock { directory_id, shards, .. } = self.superblock;
-        let Some(member) = &self.cluster else {
+        let first_shard = core_shards.first_shard();
+        let Some((member, old_copies)) = self.cluster.as_ref().zip(core_shards.old_copies()) else {
             return first_shard.start_standalone(directory_id, directory_id, shards).await;
         };
         context.observer.waiting_for_peers();
@@ -123,14 +131,14 @@ impl<B: IoBackend> Membership<B> {
         );
         drop(backend.spawn(keep));
         let shard = Rc::downgrade(first_shard);
-        drop(backend.spawn(
-            Inquirer::new(backend.clone(), context.clone(), member.peers.clone(), shard.clone()).run(),
-        ));
+        let inquirer = Inquirer::new(backend, &context, &member.peers, first_shard, old_copies);
+        drop(backend.spawn(inquirer.run()));
         let handler = Rc::new(InquiryHandler {
             cluster: member.config.clone(),
             peers: Rc::downgrade(&member.peers),
             shard,
             router: Rc::downgrade(router),
+            old_copies: old_copies.clone(),
         });
         member
             .listener
@@ -139,12 +147,14 @@ impl<B: IoBackend> Membership<B> {
         drop(backend.spawn(run_disk_replacement(backend.clone(), context.clone(), router.clone(), roster)));
         drop(backend.spawn(bootstrap_metadata(
             backend.clone(),
-            context,
+            context.clone(),
             superblock,
             member.peers.clone(),
             Rc::downgrade(first_shard),
         )));
-        first_shard.start_in_cluster().await
+        first_shard.start_in_cluster().await?;
+        drop(backend.spawn(lost_replicas::report(context, first_shard.clone(), member.has_just_joined)));
+        Ok(())
     }
 
     /// Announces this node's addresses and waits briefly for the commit: once the node reports that it is
@@ -153,10 +163,14 @@ impl<B: IoBackend> Membership<B> {
         &self,
         backend: &B,
         context: &NodeContext,
-        first_shard: &Shard<B>,
+        core_shards: &CoreShards<B>,
         listening: &Listening,
     ) {
-        let Some(cluster) = &context.config.cluster else { return };
+        let Some((cluster, old_copies)) = context.config.cluster.as_ref().zip(core_shards.old_copies())
+        else {
+            return;
+        };
+        let first_shard = core_shards.first_shard();
         let kafka = context.config.kafka.iter().flat_map(|kafka| &kafka.listeners);
         let kafka = kafka
             .zip(&listening.kafka)
@@ -176,7 +190,13 @@ impl<B: IoBackend> Membership<B> {
             view.node(announcement.node)
                 .is_some_and(|node| node.addresses.as_ref() == Some(&announcement.addresses))
         };
-        let _ = controller.proposals().try_push(Command::Announce(announcement.clone()));
+        let propose = propose_when_accepted(
+            first_shard.clone(),
+            old_copies.clone(),
+            context.handle.clone(),
+            announcement.clone(),
+        );
+        drop(backend.spawn(propose));
         let until = backend.now().plus(ANNOUNCE_TIMEOUT);
         while !is_known() && backend.now() < until && !context.handle.is_stopped() {
             backend.sleep(ANNOUNCE_POLL_INTERVAL).await;
@@ -186,6 +206,26 @@ impl<B: IoBackend> Membership<B> {
     /// Closes the peer listener.
     pub(crate) fn close(&self) {
         self.cluster.iter().for_each(|member| member.listener.close());
+    }
+}
+
+/// Proposes an announcement once another node has accepted this process. That of an old copy would take the
+/// node's clients and peers away from the current one.
+async fn propose_when_accepted<B: IoBackend>(
+    shard: Rc<Shard<B>>,
+    old_copies: Rc<OldCopyCheck<B>>,
+    handle: Arc<Handle>,
+    announcement: Announcement,
+) {
+    // A controller that reaches this process has accepted it too, whatever its release.
+    while !old_copies.is_accepted() && shard.leader_of(RaftGroupId::METADATA).is_none() {
+        if handle.is_stopped() {
+            return;
+        }
+        shard.backend().sleep(RETRY_INTERVAL / 10).await;
+    }
+    if let Some(controller) = shard.controller().filter(|_| !old_copies.must_stop()) {
+        let _ = controller.proposals().try_push(Command::Announce(announcement));
     }
 }
 

@@ -1,23 +1,28 @@
 //! The check that a member does not run on an old copy of its data, which has forgotten records and votes.
 //! Each node reports its journals' positions in its heartbeats, and the others return them when it restarts.
+//! `docs/development/safety.md` has the argument.
 
+mod evidence;
 mod positions;
 mod recent;
+
+pub(crate) use evidence::{Evidence, StopReason};
 
 use crate::assembly::NodeContext;
 use crate::directory::{DriveRecords, drive_ids};
 use crate::state_file;
 use bytes::Bytes;
+use evidence::RunningProcess;
 use flumen_engine::Shard;
-use flumen_io::IoBackend;
 use flumen_io::local::{Notify, select2, timeout};
+use flumen_io::{IoBackend, Mono};
 use flumen_log::superblock::{Feature, Superblock};
 use flumen_model::{Lsn, NodeId, Result, ShardId};
 use flumen_peers::Roster;
 use positions::{Gap, Position, PositionExchange};
 use recent::RecentPositions;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -33,6 +38,8 @@ const CONTACT_TIMEOUT: Duration = Duration::from_millis(300);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// A drive that hangs must not prevent the stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// A process that was seen longer ago may have stopped.
+const RUNNING_WITHIN: Duration = Duration::from_millis(700);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Whether a node that knows these features exchanges positions. The exchange has no bit of its own: it was
@@ -70,6 +77,13 @@ pub(crate) struct OldCopyCheck<B: IoBackend> {
     /// The exchange has found a shard behind recent positions.
     found_behind: Notify,
     has_ended: Cell<bool>,
+    started_at: Mono,
+    /// By node: the start id of the process that exchanges heartbeats, and when it has certainly run.
+    running: RefCell<BTreeMap<NodeId, (u32, Mono)>>,
+    /// Another node has responded to an inquiry, and has shown no other copy.
+    is_answered: Cell<bool>,
+    /// An inquiry has shown that this process must stop.
+    is_rejected: Cell<bool>,
 }
 
 impl<B: IoBackend> OldCopyCheck<B> {
@@ -85,6 +99,10 @@ impl<B: IoBackend> OldCopyCheck<B> {
             wake: Notify::new(),
             found_behind: Notify::new(),
             has_ended: Cell::new(false),
+            started_at: backend.now(),
+            running: RefCell::default(),
+            is_answered: Cell::new(false),
+            is_rejected: Cell::new(false),
         });
         drop(backend.spawn(check.clone().run()));
         check
@@ -114,6 +132,75 @@ impl<B: IoBackend> OldCopyCheck<B> {
         }
     }
 
+    /// Records that the sender of a heartbeat has run at some time. The heartbeat itself may be much older than
+    /// its arrival.
+    pub(crate) fn note_running(&self, node: NodeId, message: &[u8], at: Mono) {
+        self.running
+            .borrow_mut()
+            .extend(PositionExchange::start_of(message).map(|start| (node, (start, at))));
+    }
+
+    /// Whether a process exchanges heartbeats under a node id now.
+    pub(crate) fn is_running(&self, node: NodeId) -> bool {
+        self.running.borrow().get(&node).is_some_and(|(_, at)| self.backend.now().since(*at) < RUNNING_WITHIN)
+    }
+
+    /// The response to an inquiry from a node.
+    pub(crate) fn evidence_for(&self, node: NodeId) -> Evidence {
+        let running = self.running.borrow().get(&node).map(|&(start, at)| RunningProcess {
+            start,
+            seen_ms_ago: self.backend.now().since(at).as_millis() as u64 + 1,
+        });
+        Evidence { positions: self.exchange.borrow().evidence_for(node), running }
+    }
+
+    /// Whether a response to an inquiry, sent at `sent_at`, shows another process on a copy of this directory.
+    /// That one has run after this one's start, so it is not this one's predecessor.
+    pub(crate) fn shows_duplicate(&self, evidence: &Evidence, sent_at: Mono) -> bool {
+        let within = sent_at.since(self.started_at).min(RUNNING_WITHIN);
+        self.drive_ids.get().is_some() && evidence.shows_other_process(self.start_id.get(), within)
+    }
+
+    /// Takes the response to an inquiry, and returns whether this process must stop.
+    pub(crate) fn judge(&self, evidence: &Evidence, sent_at: Mono) -> Option<StopReason> {
+        if self.drive_ids.get().is_none() || self.is_confirmed() {
+            return None;
+        }
+        self.exchange.borrow_mut().receive_evidence(&evidence.positions);
+        if self.is_outdated() {
+            return Some(StopReason::Outdated);
+        }
+        if self.shows_duplicate(evidence, sent_at) {
+            return Some(StopReason::Duplicate);
+        }
+        self.is_answered.set(true);
+        None
+    }
+
+    /// Keeps the start from completing. Returns false if an earlier call has done that.
+    pub(crate) fn reject(&self) -> bool {
+        !self.is_rejected.replace(true)
+    }
+
+    /// Marks the outdated drives, and stops the node.
+    pub(crate) fn stop_outdated(&self) {
+        self.wake.notify_one();
+    }
+
+    /// Whether a node that sends its heartbeats here has seen no later state of this one.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.exchange.borrow().is_confirmed()
+    }
+
+    /// Whether another node has had the chance to object to this process, and has not.
+    pub(crate) fn is_accepted(&self) -> bool {
+        (self.is_answered.get() || self.is_confirmed()) && !self.must_stop()
+    }
+
+    pub(crate) fn must_stop(&self) -> bool {
+        self.is_rejected.get() || self.is_outdated()
+    }
+
     pub(crate) fn on_disconnect(&self, node: NodeId) {
         self.exchange.borrow_mut().expect_restart(node);
     }
@@ -125,8 +212,7 @@ impl<B: IoBackend> OldCopyCheck<B> {
         };
         let began = self.backend.now();
         let until = || began.plus(if has_contact() { CONFIRMATION_TIMEOUT } else { CONTACT_TIMEOUT });
-        while !self.exchange.borrow().is_confirmed()
-            && (self.backend.now() < until() || self.is_outdated())
+        while (self.must_stop() || (!self.is_confirmed() && self.backend.now() < until()))
             && !self.context.handle.is_stopped()
         {
             self.backend.sleep(POLL_INTERVAL).await;

@@ -38,6 +38,17 @@ pub(crate) async fn write<B: IoBackend>(
     backend.sync_dir(data).await
 }
 
+/// Replaces a file for people to read, without the padding.
+pub(crate) async fn write_text<B: IoBackend>(
+    backend: &B,
+    data: &Path,
+    name: &str,
+    text: &str,
+) -> io::Result<()> {
+    write(backend, data, name, text.as_bytes()).await?;
+    backend.open(&data.join(name), Access::WRITE).await?.truncate(text.len() as u64).await
+}
+
 /// Replaces a file's start with one write, which a power cut can tear.
 pub(crate) async fn overwrite<B: IoBackend>(backend: &B, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut buf = backend.buf(bytes.len().next_multiple_of(BLOCK_BYTES));

@@ -76,8 +76,22 @@ pub async fn inquire<B: IoBackend>(
     address: SocketAddr,
     request: &[u8],
 ) -> Result<(Identity, Bytes)> {
+    inquire_as(backend, roster, &roster.me(), address, request).await
+}
+
+/// Like [`inquire`], with an identity that this node does not have yet.
+///
+/// # Errors
+/// Those of [`inquire`].
+pub async fn inquire_as<B: IoBackend>(
+    backend: &B,
+    roster: &Roster,
+    me: &Identity,
+    address: SocketAddr,
+    request: &[u8],
+) -> Result<(Identity, Bytes)> {
     let Established { stream, identity, unread, .. } =
-        call(backend, roster, &roster.me(), address, Purpose::Inquiry).await?;
+        call(backend, roster, me, address, Purpose::Inquiry).await?;
     let accept = with_inquiry_timeout(backend, async {
         write_message(&stream, request).await?;
         read_message(&stream, unread).await

@@ -38,7 +38,7 @@ mod security;
 mod tests;
 
 pub use frame::Heartbeat;
-pub use handshake::{inquire, introduce, verify_membership};
+pub use handshake::{inquire, inquire_as, introduce, verify_membership};
 pub use inbound::Responder;
 pub use links::{LinkHandler, Links};
 pub use listener::{Handoff, PeerListener};

@@ -71,6 +71,7 @@ pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
         .chain(limits)
         .chain(hardware::slow_drives(shards()))
         .chain(hardware::lost_writes(shards()))
+        .chain(BTreeSet::from_iter(shards().flat_map(|shard| strings(&shard["cluster"]["warnings"]))))
         .chain(super::tiering::warnings(&Vec::from_iter(shards())))
         .chain(mirrors)
         .chain(refused_clients(shards()))

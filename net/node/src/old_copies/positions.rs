@@ -142,6 +142,26 @@ impl PositionExchange {
         }
     }
 
+    /// What this node remembers of another, for an inquiry.
+    pub(super) fn evidence_for(&self, node: NodeId) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_list(&mut out, self.remembered.get(&node).map_or(&[], Vec::as_slice));
+        out
+    }
+
+    /// Takes the response to an inquiry. It confirms nothing: two copies could both get one, and would then refute
+    /// each other. For the same reason it no longer counts once heartbeats have confirmed this process.
+    pub(super) fn receive_evidence(&mut self, mut evidence: &[u8]) {
+        if self.confirmed_by.is_empty() {
+            self.outdated.extend(self.shards_behind(take_list(&mut evidence).unwrap_or_default()));
+        }
+    }
+
+    /// The id of the start from which a heartbeat's positions come, if it has any.
+    pub(super) fn start_of(mut message: &[u8]) -> Option<u32> {
+        take_list::<Position>(&mut message)?.first().map(|position| position.start.get())
+    }
+
     pub(super) fn expect_restart(&mut self, node: NodeId) {
         self.reporting.remove(&node);
     }

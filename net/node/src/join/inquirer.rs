@@ -1,0 +1,244 @@
+//! A member's side of membership inquiries: when it sends them, and when their responses stop it.
+
+use super::{Answer, InquiryResponse, ListedNode, MemberList, inquiry_of, is_removed_or_lost, send_inquiry};
+use crate::assembly::NodeContext;
+use crate::cluster::ClusterConfig;
+use crate::old_copies::{OldCopyCheck, StopReason};
+use crate::peers::PeerLinks;
+use flumen_engine::Shard;
+use flumen_engine::metadata::{Address, MetadataView};
+use flumen_io::local::timeout;
+use flumen_io::{IoBackend, Mono};
+use flumen_model::{Code, Error, RaftGroupId};
+use flumen_peers::inquire;
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+/// How often a member checks whether it needs to send an inquiry.
+const INQUIRY_INTERVAL: Duration = Duration::from_secs(1);
+/// A non-voter sends an inquiry once in this many checks, even if it knows a controller.
+const NON_VOTER_CHECK_EVERY: usize = 5;
+/// While its start waits for a confirmation, a node asks the others this often, so many times.
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+const PROBES: usize = 15;
+/// A copy that stops waits this long to tell another node why.
+const FAREWELL_TIMEOUT: Duration = Duration::from_millis(300);
+/// A copy that has taken over the node's address stops within this time, if any node knows that it is old.
+const TAKEOVER_TIME: Duration = Duration::from_millis(900);
+
+/// Sends inquiries whenever this node's member list may be stale. Stops the node if it is no longer a member.
+pub(crate) struct Inquirer<B: IoBackend> {
+    backend: B,
+    context: NodeContext,
+    peers: Rc<PeerLinks<B>>,
+    shard: Weak<Shard<B>>,
+    /// Addresses from the latest response that are not in the local metadata. They count only once a node
+    /// responds there.
+    hints: RefCell<Vec<Address>>,
+    old_copies: Rc<OldCopyCheck<B>>,
+    /// When a response first showed that another copy has taken over this node's address.
+    superseded_at: Cell<Option<Mono>>,
+}
+
+impl<B: IoBackend> Inquirer<B> {
+    pub(crate) fn new(
+        backend: &B,
+        context: &NodeContext,
+        peers: &Rc<PeerLinks<B>>,
+        shard: &Rc<Shard<B>>,
+        old_copies: &Rc<OldCopyCheck<B>>,
+    ) -> Rc<Self> {
+        Rc::new(Inquirer {
+            backend: backend.clone(),
+            context: context.clone(),
+            peers: peers.clone(),
+            shard: Rc::downgrade(shard),
+            hints: RefCell::default(),
+            old_copies: old_copies.clone(),
+            superseded_at: Cell::new(None),
+        })
+    }
+
+    /// Sends at most one periodic inquiry per second, to each candidate in turn, until the node stops.
+    pub(crate) async fn run(self: Rc<Self>) {
+        let Some(cluster) = &self.context.config.cluster else { return };
+        drop(self.backend.spawn(self.clone().probe()));
+        let mut sent = 0;
+        for turn in 0.. {
+            let Some(shard) = self.shard.upgrade().filter(|_| !self.context.handle.is_stopped()) else {
+                return;
+            };
+            let Some(view) = shard.controller().map(|controller| controller.view()) else { return };
+            if is_removed_or_lost(&view, shard.node()) {
+                return self.stop(self.removed());
+            }
+            let targets = self.targets(cluster, &shard, &view, turn);
+            drop(shard);
+            if !targets.is_empty() {
+                // In the background: an old address may drop packets, and must not delay the other
+                // candidates.
+                drop(self.backend.spawn(self.clone().inquire(targets[sent % targets.len()], view)));
+                sent += 1;
+            }
+            self.backend.sleep(INQUIRY_INTERVAL).await;
+        }
+    }
+
+    /// Asks all other nodes, until heartbeats confirm this process. Only one of two copies gets those.
+    async fn probe(self: Rc<Self>) {
+        for _ in 0..PROBES {
+            let view = self.shard.upgrade().and_then(|shard| Some(shard.controller()?.view()));
+            let is_over = self.old_copies.is_confirmed() || self.context.handle.is_stopped();
+            let Some(view) = view.filter(|_| !is_over) else { return };
+            let roster = self.peers.roster();
+            let members = roster.peers().into_iter().filter_map(|node| roster.member(node));
+            for address in members.flat_map(|member| member.addresses) {
+                drop(self.backend.spawn(self.clone().inquire(address, view.clone())));
+            }
+            self.backend.sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    /// The addresses to which an inquiry should be sent now.
+    fn targets(
+        &self,
+        cluster: &ClusterConfig,
+        shard: &Shard<B>,
+        view: &MetadataView,
+        turn: usize,
+    ) -> Vec<SocketAddr> {
+        let me = shard.node();
+        // A non-voter has no election timeout, so it never notices a missing leader.
+        let must_verify = turn.is_multiple_of(NON_VOTER_CHECK_EVERY)
+            && view.has_reassignments()
+            && !shard.voters().contains(&me);
+        // Until its new address is committed, it may know a controller that it cannot reach.
+        let recorded = view.node(me).and_then(|own| own.peer_address());
+        let has_moved = recorded.is_some_and(|recorded| *recorded != cluster.own_address());
+        let has_controller = shard.leader_of(RaftGroupId::METADATA).is_some() && !must_verify && !has_moved;
+        // The offline nodes may have declared this node lost and continued without it.
+        let others = view.nodes().iter().filter(|node| node.id != me && (!has_controller || node.offline));
+        let is_new = view.nodes().len() == 1 && turn < 2 * cluster.join.len();
+        let hints = self.hints.borrow();
+        // A new directory of an initial member knows only those, and some may have been removed.
+        let initial = cluster.members.iter().filter(|(node, _)| **node != me && view.nodes().is_empty());
+        let seeds =
+            cluster.join.iter().chain(initial.map(|(_, at)| at)).filter(|_| !has_controller || is_new);
+        let all = seeds
+            .chain(hints.iter().filter(|_| !has_controller))
+            .chain(others.filter_map(|node| node.peer_address()));
+        all.flat_map(|at| cluster.resolver.resolve_all(&at.host, at.port)).collect()
+    }
+
+    async fn inquire(self: Rc<Self>, address: SocketAddr, view: MetadataView) {
+        let Some(cluster) = &self.context.config.cluster else { return };
+        let sent_at = self.backend.now();
+        let Ok(answer) = send_inquiry(&self.backend, cluster, self.peers.roster(), address).await else {
+            return;
+        };
+        if let Some(reason) = self.judge(cluster, &answer, sent_at) {
+            return self.stop_as_copy(cluster, address, reason).await;
+        }
+        let Answer { identity, response, .. } = answer;
+        let reached = Address { host: address.ip().to_string(), port: address.port() };
+        self.peers.discover(cluster, &view, &identity, reached);
+        match response {
+            InquiryResponse::Removed => self.stop(self.removed()),
+            InquiryResponse::Nodes(member_list)
+                if Some(member_list.cluster) == self.peers.roster().me().cluster =>
+            {
+                let others = member_list
+                    .nodes
+                    .iter()
+                    .filter(|listed| Some(listed.node) != self.peers.roster().me().node);
+                let moved = others.filter_map(|ListedNode { node, address, .. }| {
+                    address.clone().filter(|address| {
+                        view.node(*node).and_then(|node| node.peer_address()) != Some(address)
+                    })
+                });
+                self.hints.replace(moved.collect());
+                self.peers.update_member_list(member_list);
+            }
+            InquiryResponse::Nodes(MemberList { cluster, .. }) if view.nodes().len() == 1 => {
+                let data = self.context.config.data.display();
+                self.stop(format!(
+                    "{data} belongs to a cluster of its own and cannot join cluster {cluster}; give \
+                     this node an empty directory"
+                ));
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether a response proves that the cluster knows another copy of this node.
+    fn judge(&self, cluster: &ClusterConfig, answer: &Answer, sent_at: Mono) -> Option<StopReason> {
+        let me = self.peers.roster().me();
+        if answer.identity.cluster != me.cluster {
+            return None;
+        }
+        // Metadata from before this directory joined would list its predecessor.
+        let view = self.shard.upgrade()?.controller()?.view();
+        let own = view.node(me.node?).filter(|own| own.directory == me.directory)?;
+        let listed = match &answer.response {
+            InquiryResponse::Nodes(list) if list.version > view.version() => {
+                list.nodes.iter().find(|listed| listed.node == own.id)
+            }
+            _ => None,
+        };
+        if listed.is_some_and(|listed| listed.directory != me.directory) {
+            return Some(StopReason::Replaced);
+        }
+        let evidence = answer.evidence.as_ref()?;
+        if !self.old_copies.is_confirmed() {
+            return self.old_copies.judge(evidence, sent_at);
+        }
+        // This process was cut off or frozen, and a copy has announced another address meanwhile.
+        let is_superseded = own.peer_address() == Some(&cluster.own_address())
+            && listed.is_some_and(|listed| listed.address.as_ref() != own.peer_address())
+            && self.old_copies.shows_duplicate(evidence, sent_at);
+        let since = is_superseded.then(|| self.superseded_at.get().unwrap_or(self.backend.now()));
+        self.superseded_at.set(since);
+        since.filter(|since| sent_at.since(*since) >= TAKEOVER_TIME).map(|_| StopReason::Duplicate)
+    }
+
+    /// Tells the node at an address why this process stops, and stops it. Nothing is deleted.
+    async fn stop_as_copy(&self, cluster: &ClusterConfig, address: SocketAddr, reason: StopReason) {
+        if !self.old_copies.reject() {
+            return;
+        }
+        let farewell = reason.prepend_to(&inquiry_of(cluster));
+        let sent = inquire(&self.backend, self.peers.roster(), address, &farewell);
+        let _ = timeout(&self.backend, FAREWELL_TIMEOUT, sent).await;
+        let me = self.peers.roster().me().node.unwrap_or_default();
+        let data = self.context.config.data.display();
+        match reason {
+            StopReason::Outdated => self.old_copies.stop_outdated(),
+            StopReason::Duplicate => self.stop(format!(
+                "node {me} already runs on another copy of {data}; keep this directory, and leave it stopped. To add \
+                 a node, give it an empty directory and --join"
+            )),
+            StopReason::Replaced => self.stop(format!(
+                "the cluster has replaced {data} with another directory for node {me}; start the node on that one. \
+                 This one may have the only copy of records: see \"Get records from a replaced disk\" in \
+                 docs/recovery.md"
+            )),
+        }
+    }
+
+    fn stop(&self, message: String) {
+        self.old_copies.reject();
+        self.context.observer.failed(Error::new(Code::InvalidSetting, message));
+    }
+
+    fn removed(&self) -> String {
+        let me = self.peers.roster().me().node.unwrap_or_default();
+        let data = self.context.config.data.display();
+        format!(
+            "node {me} was removed from its cluster; to reuse this machine, empty {data} and any further \
+             data directory, and start it with --join. After `flumen cluster recover`, they may have the \
+             only copy of lost records"
+        )
+    }
+}
