@@ -26,9 +26,11 @@ pub(super) async fn set<B: IoBackend>(
 ) -> Result<()> {
     context.router.catch_up(&context.shard).await;
     let view = context.shard.view();
-    // A store in use keeps its marker. A new one would hide that the directory is not mounted.
-    let used = view.tiering().filter(|old| old.is_at(&url) && !old.topics.is_empty());
+    // A store in use keeps its marker, also under another name. A new one would hide that the directory is not
+    // mounted.
+    let used = view.tiering().filter(|old| !old.topics.is_empty());
     let marker = used.map_or_else(|| context.shard.backend().entropy(), |old| old.marker);
+    let has_moved = used.is_some_and(|old| !old.is_at(&url));
     let command = Command::Tiering(TieringChange::SetStore(url.clone(), marker));
     context.shard.require_controller()?.metadata.with(|metadata| metadata.validate(&command))?;
     let client = context.shard.jobs().tiering.client(&url, marker);
@@ -36,7 +38,7 @@ pub(super) async fn set<B: IoBackend>(
     if used.is_some_and(|old| needs_marker || old.url != url) && !accepts_loss {
         match check_contents(context, &url, needs_marker).await {
             // The options can change during an upgrade too.
-            Err(error) if error.code == Code::Unsupported && !needs_marker => {}
+            Err(error) if error.code == Code::Unsupported && !needs_marker && !has_moved => {}
             result => result?,
         }
     }
@@ -54,7 +56,7 @@ pub(super) async fn set<B: IoBackend>(
         checked
     };
     if let Err(error) = checked.await {
-        if used.is_none() {
+        if used.is_none() || (has_moved && needs_marker) {
             let _ = client.delete_marker().await;
         }
         return Err(error);
