@@ -337,7 +337,7 @@ impl<B: IoBackend> Partition<B> {
             return Err(self.error(
                 Code::DiskFull,
                 &format!(
-                    "the disk is full at {directory}; delete topics, shorten retention or add space (reads \
+                    "the disk is full at {directory}; delete topics, lower retention.ms or add space (reads \
                      still work)"
                 ),
             ));

@@ -114,6 +114,13 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         }
     }
 
+    /// The log start offset that a partition would get now with this `retention.bytes`.
+    pub fn log_start_at_size(&self, partition: &Rc<Partition<B>>, retention_bytes: u64) -> Offset {
+        let segments = partition.log.segments().expect("a partition has segments");
+        let expired = self.shard.tiering().expiry(partition, segments).expired_by_size(retention_bytes);
+        expired.unwrap_or_default().max(partition.log_start())
+    }
+
     /// The result of the last retention pass.
     pub fn status(&self) -> RetentionStatus {
         self.status.borrow().clone()

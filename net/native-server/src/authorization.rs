@@ -52,7 +52,11 @@ impl<B: IoBackend> RequestContext<B> {
             R::Metadata(_) | R::Routes(_) | R::Describe(_) | R::DescribeHealth(_) | R::DescribeQueues(_) => {
                 Ok(())
             }
-            R::CountJobs(_) | R::DescribeGaps(_) | R::ListSubscriptions(_) | R::ListTransactions(_) => Ok(()),
+            R::CountJobs(_)
+            | R::DescribeGaps(_)
+            | R::PreviewRetention(_)
+            | R::ListSubscriptions(_)
+            | R::ListTransactions(_) => Ok(()),
             R::CheckRight(request) => self.check_right(request),
             R::Produce(request) => self.authorize_produce(request.group),
             R::InitProducer(_) if access.allows_any(Write, ResourceType::Topic) => Ok(()),

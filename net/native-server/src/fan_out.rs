@@ -30,7 +30,7 @@ impl<B: IoBackend> RequestContext<B> {
     pub(crate) async fn call_shards<K, T, R: Request<Response = Vec<Result<T>>>>(
         &self,
         calls: Calls<K>,
-        request: fn(Vec<RaftGroupId>) -> R,
+        request: impl Fn(Vec<RaftGroupId>) -> R,
     ) -> Vec<(K, NodeId, Result<T>)> {
         let backend = self.shard.backend();
         let view = self.shard.view();

@@ -225,6 +225,9 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::DescribeHealth(of) => {
                 partition_health::describe_health(context, correlation, of).await
             }
+            AnyRequest::PreviewRetention(of) => {
+                partition_health::preview_retention(context, correlation, of).await
+            }
             AnyRequest::DescribeGaps(of) => partition_health::describe_gaps(context, correlation, of).await,
             AnyRequest::Activity(request) => Ok(reply::<ActivityRequest>(
                 correlation,

@@ -249,6 +249,7 @@ kinds! {
     60 RunTierTask;
     61 DescribeGaps;
     62 ScanJobs;
+    63 PreviewRetention;
     96 InitTransactions;
     97 AddToTransaction;
     98 StageOffsets;

@@ -46,6 +46,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         DescribeTransaction
         FetchStableOffsets HoldMarkers ReleaseMarkers CommittedEnds DescribeDrive DescribeHealth HoldRecords
         DescribeCopies CheckSource MirrorAdmin CheckStore DescribeTiers CountJobs RunTierTask DescribeGaps
+        PreviewRetention
         ScanJobs ReadFinishedJobs StoreFinishedJobs
     });
     samples

@@ -51,8 +51,8 @@ pub use request::{
     CompactedRecords, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps,
     DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchSource,
     FetchedPart, GrowTopic, HoldRecords, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
-    OffsetsByTime, PartitionDescription, Producers, READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, Request,
-    TransferLeadership,
+    OffsetsByTime, PartitionDescription, PreviewRetention, Producers, READER_HEARTBEAT_INTERVAL,
+    ReaderHeartbeat, Request, TransferLeadership,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation, shutting_down};
 pub use security::{ChangeSecurity, SecurityChanged};

@@ -172,6 +172,10 @@ pub struct CommittedEnds(pub Vec<RaftGroupId>);
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct DescribeGaps(pub Vec<RaftGroupId>);
 
+/// Requests the log start offsets that partitions would get with a `retention.bytes` each.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct PreviewRetention(pub Vec<(RaftGroupId, u64)>);
+
 /// Deletes the records of partitions before an offset; `None` means the high watermark. The result is the new
 /// log start offset.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
@@ -394,6 +398,7 @@ requests! {
     DescribeHealth(DescribeHealth) -> Vec<Result<HealthReport>>;
     EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>;
     CommittedEnds(CommittedEnds) -> Vec<Result<Offset>>;
+    PreviewRetention(PreviewRetention) -> Vec<Result<Offset>>;
     DescribeGaps(DescribeGaps) -> Vec<Result<Vec<(Offset, Offset)>>>;
     CompactedRecords(CompactedRecords) -> CompactedChunk;
     HoldRecords(HoldRecords) -> Option<(u64, u64)>;

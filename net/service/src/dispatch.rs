@@ -50,6 +50,7 @@ dispatch! {
         EpochsAt => epochs_at,
         CommittedEnds => committed_ends,
         DescribeGaps => describe_gaps,
+        PreviewRetention => preview_retention,
         DeleteRecords => delete_records,
         Producers => producers,
         DescribePartitions => describe,

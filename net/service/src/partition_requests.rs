@@ -14,7 +14,7 @@ use flumen_rpc::{
     CommittedEnds, CompactedRecords, DeleteRecords, DescribeGaps, DescribeHealth, DescribePartitions,
     DiskBytes, ElectPreferred, EpochEnds, EpochsAt, FetchSnapshot, ForceReconfigure, HoldRecords,
     LeaderEpochs, MissingRecords, NodeLeaderships, OffsetsByTime, OutOfSync, OutOfSyncReport,
-    PartitionDescription, PollLeaderships, Producers, TransferLeadership,
+    PartitionDescription, PollLeaderships, PreviewRetention, Producers, TransferLeadership,
 };
 use std::rc::Rc;
 
@@ -87,6 +87,16 @@ impl<B: IoBackend> ShardService<B> {
     ) -> Result<Vec<Result<Offset>>> {
         self.each(request.0, async |raft_group| {
             CommittedRecords::of(&self.shard, &self.shard.partition(raft_group)?).end().await
+        })
+        .await
+    }
+
+    pub(crate) async fn preview_retention(
+        self: Rc<Self>,
+        request: PreviewRetention,
+    ) -> Result<Vec<Result<Offset>>> {
+        self.each(request.0, async |(raft_group, bytes)| {
+            Ok(self.shard.jobs().retention.log_start_at_size(&self.shard.partition(raft_group)?, bytes))
         })
         .await
     }

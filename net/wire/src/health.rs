@@ -3,7 +3,7 @@
 use crate::message::message;
 use flumen_model::{NodeId, Offset, RaftGroupId, TopicId};
 
-/// The most partitions that one [`DescribeHealthRequest`] or [`DescribeGapsRequest`] may name.
+/// The most partitions that one request of this module may name.
 pub const HEALTH_PARTITIONS_MAX: usize = 2_000;
 
 message! {
@@ -45,6 +45,18 @@ message! {
         raft_group: RaftGroupId,
         /// In ascending order.
         gaps: Vec<OffsetGap>,
+    }
+    /// Requests what a `retention.bytes` would delete now. It needs [`crate::node::FEATURE_RETENTION_PREVIEW`].
+    struct PreviewRetentionRequest {
+        /// The partitions.
+        raft_groups: Vec<RaftGroupId>,
+        /// The limit for each.
+        retention_bytes: u64,
+    }
+    /// The preview for the partitions that have a leader, and that the client may describe.
+    struct PreviewRetentionReply {
+        /// Each with the log start offset that it would get, in any order.
+        partitions: Vec<(RaftGroupId, Offset)>,
     }
     /// A large range of offsets without records.
     struct OffsetGap {

@@ -147,6 +147,8 @@ kinds! {
         DescribeGaps = 70, DescribeGapsRequest => DescribeGapsReply, Answered, Any, since 1;
         /// Lists or cancels the jobs of a queue's partition.
         ScanJobs = 71, ScanJobsRequest => ScanJobsReply, Answered, Any, since 1;
+        /// Returns what a `retention.bytes` would delete.
+        PreviewRetention = 72, PreviewRetentionRequest => PreviewRetentionReply, Answered, Any, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -1,4 +1,5 @@
-//! The handlers of DescribeHealth and DescribeGaps, which collect the reports of the partitions' leaders.
+//! The handlers of DescribeHealth, DescribeGaps and PreviewRetention, which collect the reports of the
+//! partitions' leaders.
 
 use super::reply;
 use crate::context::RequestContext;
@@ -8,10 +9,11 @@ use flumen_engine::health::{HealthReport, PartitionStatus};
 use flumen_engine::metadata::{MetadataView, Partition};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, RaftGroupId, Result};
-use flumen_rpc::{DescribeGaps, DescribeHealth};
+use flumen_rpc::{DescribeGaps, DescribeHealth, PreviewRetention};
 use flumen_wire::node::{
     DescribeGapsReply, DescribeGapsRequest, DescribeHealthReply, DescribeHealthRequest,
-    HEALTH_PARTITIONS_MAX, OffsetGap, PartitionGaps, PartitionHealth,
+    HEALTH_PARTITIONS_MAX, OffsetGap, PartitionGaps, PartitionHealth, PreviewRetentionReply,
+    PreviewRetentionRequest,
 };
 use std::collections::BTreeSet;
 
@@ -50,6 +52,25 @@ pub(crate) async fn describe_gaps<B: IoBackend>(
             Some(PartitionGaps { raft_group, gaps })
         });
     Ok(reply::<DescribeGapsRequest>(correlation, &DescribeGapsReply { partitions: found.collect() }))
+}
+
+pub(crate) async fn preview_retention<B: IoBackend>(
+    context: &RequestContext<B>,
+    correlation: u32,
+    request: PreviewRetentionRequest,
+) -> Result<Vec<Bytes>> {
+    let view = context.shard.view();
+    let mut calls = Calls::new();
+    for partition in visible(context, &view, request.raft_groups)? {
+        if let Ok(leader) = context.leader_of(partition) {
+            calls.entry(leader).or_default().push((partition.raft_group, partition.raft_group));
+        }
+    }
+    let preview =
+        |all: Vec<_>| PreviewRetention(all.into_iter().map(|id| (id, request.retention_bytes)).collect());
+    let responses = context.call_shards(calls, preview).await.into_iter();
+    let partitions = responses.filter_map(|(raft_group, _, start)| Some((raft_group, start.ok()?))).collect();
+    Ok(reply::<PreviewRetentionRequest>(correlation, &PreviewRetentionReply { partitions }))
 }
 
 pub(crate) async fn describe_health<B: IoBackend>(

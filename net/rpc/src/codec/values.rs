@@ -19,7 +19,8 @@ use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
     CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps, DescribePartitions, DiskBytes, EpochEnds,
     EpochsAt, Fetch, FetchSnapshot, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs, MetadataVersion,
-    MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, Producers, TransferLeadership,
+    MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, PreviewRetention, Producers,
+    TransferLeadership,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
@@ -113,7 +114,7 @@ archived! {
     AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers,
     ReleaseMarkers,
     DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
-    ScanJobs, ReadFinishedJobs, StoreFinishedJobs,
+    ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs,
     // Responses.
     JobPage, FinishedPage, (u64, u64),
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,

@@ -107,6 +107,11 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
         "0000 01000000 1100000000000000 01000000 0200000000000000 0300000000000000",
     ),
     (
+        FrameKind::PreviewRetention,
+        "01000000 1100000000000000 0900000000000000",
+        "0000 01000000 1100000000000000 0200000000000000",
+    ),
+    (
         FrameKind::ScanJobs,
         "1100000000000000 0200000000000000 0300000000000000 01 01000000 6b 00 01 00",
         "0000 01000000 0200000000000000 03 04 ffffffffffffffff 01 01000000 6b ffffffffffffffff",
@@ -325,6 +330,10 @@ fn the_messages_about_health_have_these_bytes() {
     check(
         DescribeGapsRequest { raft_groups: vec![raft_group] },
         DescribeGapsReply { partitions: vec![PartitionGaps { raft_group, gaps }] },
+    );
+    check(
+        PreviewRetentionRequest { raft_groups: vec![raft_group], retention_bytes: 9 },
+        PreviewRetentionReply { partitions: vec![(raft_group, Offset(2))] },
     );
     check(AssignedTopicsRequest { group: "g".into() }, AssignedTopicsReply { topics: Vec::new() });
 }

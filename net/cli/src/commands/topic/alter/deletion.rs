@@ -44,7 +44,11 @@ impl Deletion {
     pub(super) fn text(self) -> String {
         match self {
             Deletion::Age(ms) => format!("records older than {}", units::duration(Duration::from_millis(ms))),
-            Deletion::Size(bytes) => format!("a partition's oldest records beyond {}", units::bytes(bytes)),
+            Deletion::Size(bytes) => format!(
+                "a partition's oldest records beyond {}, in whole closed segments; to free space at once, lower \
+                 retention.ms or run `flumen topic trim`",
+                units::bytes(bytes)
+            ),
             Deletion::Compaction => "replaced values, tombstones and records without a key".to_owned(),
             Deletion::Queue => "records that the group with the topic's name has consumed".to_owned(),
             Deletion::BlockedJobs => {

@@ -12,6 +12,7 @@ use flumen_admin::tiering;
 use flumen_engine::tiering::api::TierReport;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, Result, UnixMillis};
+use flumen_wire::node::{FEATURE_RETENTION_PREVIEW, PreviewRetentionRequest};
 use flumen_wire::{OffsetOf, PartitionMetadata, TopicMetadata};
 use serde::Serialize;
 
@@ -130,10 +131,13 @@ fn count_partition(
                 let first_kept = node_client.offset(partition, OffsetOf::Time(cutoff))?;
                 first_kept.map_or(view.records, |offset| below(offset.0))
             }
+            Deletion::Size(limit) if let Some(start) = start_at_size(node_client, partition, limit)? => {
+                below(start)
+            }
             Deletion::Size(limit) => {
                 let uploaded = tier.map_or(0, |tier| tier.totals.remote_bytes + tier.totals.upload_lag_bytes);
                 let bytes = state.bytes.max(uploaded).max(1);
-                // An estimate from the average record size.
+                // A node before release 0.1.4 gives no preview. This estimate ignores the ends of segments.
                 let excess = u128::from(bytes.saturating_sub(limit));
                 (u128::from(view.records) * excess).div_ceil(bytes.into()) as u64
             }
@@ -143,6 +147,19 @@ fn count_partition(
         largest = largest.max(records);
     }
     Ok(largest)
+}
+
+/// The log start offset that a `retention.bytes` would give a partition now, if its leader can tell.
+fn start_at_size(
+    node_client: &mut NodeClient,
+    partition: &PartitionMetadata,
+    limit: u64,
+) -> Result<Option<u64>> {
+    if node_client.require(FEATURE_RETENTION_PREVIEW).is_err() {
+        return Ok(None);
+    }
+    let request = PreviewRetentionRequest { raft_groups: vec![partition.group], retention_bytes: limit };
+    Ok(node_client.call_node(&request)?.partitions.first().map(|(_, start)| start.0))
 }
 
 impl Preview {

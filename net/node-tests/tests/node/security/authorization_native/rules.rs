@@ -115,6 +115,10 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::Settle => {
             needs(R::Settle(AcknowledgeRequest { group: queue, worker: 1, settlements: Vec::new() }), &worker)
         }
+        K::PreviewRetention => {
+            let request = node::PreviewRetentionRequest { raft_groups: vec![group], retention_bytes: 1 };
+            on_topic(R::PreviewRetention(request), Describe)
+        }
         K::DescribeGaps => {
             on_topic(R::DescribeGaps(node::DescribeGapsRequest { raft_groups: vec![group] }), Describe)
         }
@@ -305,6 +309,9 @@ fn error_in(kind: K, reply: &Bytes) -> Option<Code> {
         ),
         K::DescribeHealth => {
             missing(node::decode_reply::<node::DescribeHealthRequest>(reply).unwrap().partitions.is_empty())
+        }
+        K::PreviewRetention => {
+            missing(node::decode_reply::<node::PreviewRetentionRequest>(reply).unwrap().partitions.is_empty())
         }
         K::DescribeGaps => {
             missing(node::decode_reply::<node::DescribeGapsRequest>(reply).unwrap().partitions.is_empty())
