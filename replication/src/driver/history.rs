@@ -141,7 +141,7 @@ impl Driver {
         HistoryCheck::Diverged
     }
 
-    /// Compares a member's history anew, because it may have restarted on another directory.
+    /// Compares a member's history again, because it may have restarted on another directory.
     pub fn forget_conflict(&mut self, id: ReplicaId) {
         self.history.conflicts.retain(|known| known.id != id);
     }

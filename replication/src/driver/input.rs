@@ -102,7 +102,7 @@ impl Driver {
         let is_leader = self.is_leader();
         // Raft draws random timeouts, but reads them only in its tick, so set the deterministic one just
         // before one in which it can end.
-        let Driver { config, raw, candidacy, .. } = self;
+        let Driver { config, raw, candidacy, promise, .. } = self;
         if !is_leader && raw.raft.election_elapsed + 1 >= config.election_ticks {
             let term = raw.raft.term;
             let timeout = election_timeout(
@@ -114,7 +114,8 @@ impl Driver {
                 config.rank,
             );
             raw.raft.set_randomized_election_timeout(timeout);
-            let never_campaigns = *candidacy == Candidacy::Never || !raw.raft.promotable();
+            let never_campaigns =
+                *candidacy == Candidacy::Never || promise.is_unknown() || !raw.raft.promotable();
             if never_campaigns && raw.raft.election_elapsed + 1 >= timeout {
                 // Only forget the leader, so that it can vote for another and stops reporting a silent one.
                 raw.raft.become_follower(term, 0);

@@ -111,6 +111,19 @@ pub(crate) struct Simulator {
 }
 
 impl Simulator {
+    /// Makes replica 3 of a new Raft group that 1 leads campaign at once. The request is from a twin of that
+    /// leader, because one that has sent it starts a new term when the transfer fails.
+    pub(crate) fn make_third_campaign(&mut self) {
+        let mut twin = Simulator::new(3);
+        twin.elect_this(1);
+        twin.write();
+        twin.wire.clear();
+        twin.driver(1).transfer_leader(id(3));
+        twin.drain(id(1));
+        self.wire.append(&mut twin.wire);
+        self.deliver_to(3);
+    }
+
     /// A new Raft group with this many voters.
     pub(crate) fn new(voters: u64) -> Simulator {
         Simulator::with_habits(voters, Behavior::default())

@@ -420,9 +420,7 @@ fn rule_09_one_voter_on_both_sides_of_a_joint_configuration_is_a_sole_voter_too(
     sim.elect_this(1);
     sim.write();
     // 3 is told to campaign at once, and its vote requests arrive late.
-    sim.driver(1).transfer_leader(id(3));
-    sim.drain(id(1));
-    sim.deliver_to(3);
+    sim.make_third_campaign();
     sim.sync(id(3), 9);
     let late = sim.wire.iter().find(|message| message.from() == id(3) && message.to() == id(1));
     let late = late.expect("a candidate asks for votes").clone();

@@ -3,6 +3,7 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+mod leaders;
 mod log;
 mod members;
 mod protocol;

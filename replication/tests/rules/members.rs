@@ -156,12 +156,19 @@ fn a_lease_ends_before_an_election_can_start_however_the_time_passes() {
 }
 
 #[test]
-fn a_lease_ends_with_the_start_of_a_leadership_transfer() {
+fn a_lease_ends_when_the_target_of_a_transfer_is_told_to_campaign() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.run(10);
     sim.driver(1).transfer_leader(id(2));
+    sim.drain(id(1));
     assert!(sim.driver(1).is_leader() && !sim.driver(1).members().has_lease());
+    let term = sim.driver(1).term();
+    sim.run_without(30, &[2]);
+    assert!(
+        sim.driver(1).members().has_lease() && sim.driver(1).term() > term,
+        "only a new term restores it"
+    );
 }
 
 #[test]

@@ -35,9 +35,7 @@ fn rule_11_a_pre_vote_spreads_its_senders_term_unless_there_is_a_live_leader() {
     sim.write();
     let term = sim.driver(1).term();
     // 3 is told to campaign at once, reaches the next term alone, and requests pre-votes from there.
-    sim.driver(1).transfer_leader(id(3));
-    sim.drain(id(1));
-    sim.deliver_to(3);
+    sim.make_third_campaign();
     sim.run_without(15, &[3]);
     assert_eq!((sim.driver(3).term(), sim.driver(2).term()), (Term(term.0 + 1), term));
     let mut pre_vote = None;

@@ -70,6 +70,19 @@ fn only_a_state_with_holes_uses_version_2() {
 }
 
 #[test]
+fn only_a_state_with_term_ids_uses_version_3() {
+    let mut state = state();
+    state.term_ids.push(Index(4), TermId::new(0x0a0b).unwrap());
+    let bytes = state.encode();
+    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    // No holes, one id, and the segments.
+    assert!(
+        hex.starts_with("03") && hex.contains("000000000100000004000000000000000b0a00000000000003000000")
+    );
+    assert_eq!(RaftGroupState::decode(bytes, RaftGroupId(20)), Ok(state));
+}
+
+#[test]
 fn holes_are_trimmed_to_the_log_start_offset() {
     let mut state = state();
     state.note_hole(Offset(90), Offset(110));
@@ -85,10 +98,10 @@ fn holes_are_trimmed_to_the_log_start_offset() {
 #[test]
 fn a_newer_version_is_rejected_with_both_version_numbers() {
     let mut bytes = state().encode().to_vec();
-    bytes[0] = 3;
+    bytes[0] = 4;
     let error = RaftGroupState::decode(bytes.into(), RaftGroupId(20)).unwrap_err();
     assert_eq!(error.code, Code::Unsupported);
-    assert!(error.message.contains('3') && error.message.contains('2'), "{error}");
+    assert!(error.message.contains('4') && error.message.contains('3'), "{error}");
 }
 
 #[test]

@@ -14,6 +14,7 @@ fn snapshot(index: u64) -> (Write, SnapshotState) {
     let point = SnapshotPoint { index: Index(index), term: Term(3), ..one_of_three() };
     let hard_state = HardState { term: Term(3), vote: ReplicaId(8), commit: Index(index) };
     let image = SnapshotState {
+        term_ids: Default::default(),
         log_start: Offset(4),
         next_offset: Offset(index - 1),
         epochs: vec![(Term(1), Offset(0)), (Term(3), Offset(index - 3))],

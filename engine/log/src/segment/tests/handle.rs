@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 #[test]
 fn an_empty_partition_is_small_and_has_no_file() {
-    assert!(size_of::<Segments<MemBackend>>() <= 648, "{} bytes", size_of::<Segments<MemBackend>>());
+    assert!(size_of::<Segments<MemBackend>>() <= 656, "{} bytes", size_of::<Segments<MemBackend>>());
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         let segments = empty();

@@ -103,6 +103,14 @@ impl File for RecordedFile {
     fn size(&self) -> io::Result<u64> {
         self.inner.size()
     }
+
+    fn is_unlinked(&self) -> io::Result<bool> {
+        self.inner.is_unlinked()
+    }
+
+    fn identity(&self) -> io::Result<(u64, u64)> {
+        self.inner.identity()
+    }
 }
 
 impl IoBackend for Recorder {
