@@ -109,6 +109,11 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
         }
     }
 
+    /// Whether this replica has committed entries that its leader lacks.
+    pub fn has_diverged(&self) -> bool {
+        self.log.has_diverged.get()
+    }
+
     /// Whether the log is corrupt. The state then ends at the corruption, and nothing more is committed.
     pub fn is_corrupt(&self) -> bool {
         self.driver.borrow().is_none()

@@ -9,7 +9,7 @@ pub(crate) use inquirer::Inquirer;
 
 use crate::addresses::try_each;
 use crate::cluster::ClusterConfig;
-use crate::old_copies::{Evidence, OldCopyCheck, StopReason};
+use crate::old_copies::{Evidence, Notice, OldCopyCheck, StopReason};
 use crate::peers::PeerLinks;
 use bytes::Bytes;
 use flumen_engine::Shard;
@@ -30,7 +30,9 @@ const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// One in this many failed attempts is logged.
 const LOG_EVERY_ATTEMPTS: usize = 40;
 /// The status names a copy that has stopped for this long.
-const WARNING_TIME: Duration = Duration::from_secs(3600);
+const STOPPED_COPY_WARNING_TIME: Duration = Duration::from_secs(3600);
+/// A running node repeats its notice each second.
+const REPEATED_WARNING_TIME: Duration = Duration::from_secs(5);
 
 /// The members of a cluster, as one node knows them.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default)]
@@ -102,9 +104,9 @@ pub(crate) struct InquiryHandler<B: IoBackend> {
 
 impl<B: IoBackend> InquiryHandler<B> {
     pub(crate) async fn handle(self: Rc<Self>, identity: Identity, request: Bytes) -> Vec<u8> {
-        let response = match (rkyv::from_bytes::<Address, Failure>(&request), StopReason::of(&request)) {
+        let response = match (rkyv::from_bytes::<Address, Failure>(&request), Notice::of(&request)) {
             (Ok(address), None) => self.admit(identity, address).await,
-            (Ok(address), Some(reason)) => Ok(self.warn_of_copy(identity, &address, reason)),
+            (Ok(address), Some(notice)) => Ok(self.warn_of(notice, identity, &address)),
             (Err(failure), _) => Err(unreadable(failure)),
         };
         let response = rkyv::to_bytes::<Failure>(&response.unwrap_or_else(InquiryResponse::Refused))
@@ -112,26 +114,37 @@ impl<B: IoBackend> InquiryHandler<B> {
         self.old_copies.evidence_for(identity.node.unwrap_or_default()).prepend_to(&response)
     }
 
-    /// Names a copy of a member that is stopping. The node may look merely offline, or healthy.
-    fn warn_of_copy(&self, identity: Identity, at: &Address, reason: StopReason) -> InquiryResponse {
+    /// Adds a member's notice to this node's status.
+    fn warn_of(&self, notice: Notice, identity: Identity, at: &Address) -> InquiryResponse {
         let response = InquiryResponse::Nodes(MemberList::default());
         let Some((shard, node)) = self.shard.upgrade().zip(identity.node) else { return response };
-        let what = match reason {
-            StopReason::Outdated => "an old copy of its directory",
-            StopReason::Duplicate => "a copy of the directory on which it already runs",
-            StopReason::Replaced => "a directory that the cluster has replaced",
+        let has_stopped_on = |what: &str| {
+            let (host, port) = (&at.host, at.port);
+            format!("was started at {host}:{port} on {what} within the last hour, and has stopped there")
+        };
+        let event = match notice {
+            Notice::Stops(StopReason::Outdated) => has_stopped_on("an old copy of its directory"),
+            Notice::Stops(StopReason::Duplicate) => {
+                has_stopped_on("a copy of the directory on which it already runs")
+            }
+            Notice::Stops(StopReason::Replaced) => {
+                has_stopped_on("a directory that the cluster has replaced")
+            }
+            Notice::HasDiverged => {
+                "runs with another history than the cluster, and may have the only copy of records".to_owned()
+            }
         };
         let warning = format!(
-            "node {node} was started at {}:{} on {what} within the last hour, and has stopped there: keep that \
-             directory, and see \"An old copy of a node\" in docs/recovery.md",
-            at.host, at.port
+            "node {node} {event}: keep that directory, and see \"An old copy of a node\" in docs/recovery.md"
         );
-        tracing::warn!("{warning}");
-        shard.warnings().set(
-            &format!("copy of node {node}"),
-            warning,
-            Some(shard.backend().now().plus(WARNING_TIME)),
-        );
+        let (subject, time) = match notice {
+            Notice::Stops(_) => {
+                tracing::warn!("{warning}");
+                (format!("copy of node {node}"), STOPPED_COPY_WARNING_TIME)
+            }
+            Notice::HasDiverged => (format!("history of node {node}"), REPEATED_WARNING_TIME),
+        };
+        shard.warnings().set(&subject, warning, Some(shard.backend().now().plus(time)));
         response
     }
 

@@ -6,7 +6,7 @@ mod evidence;
 mod positions;
 mod recent;
 
-pub(crate) use evidence::{Evidence, StopReason};
+pub(crate) use evidence::{Evidence, Notice, StopReason};
 
 use crate::assembly::NodeContext;
 use crate::directory::{DriveRecords, drive_ids};

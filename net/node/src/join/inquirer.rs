@@ -3,7 +3,7 @@
 use super::{Answer, InquiryResponse, ListedNode, MemberList, inquiry_of, is_removed_or_lost, send_inquiry};
 use crate::assembly::NodeContext;
 use crate::cluster::ClusterConfig;
-use crate::old_copies::{OldCopyCheck, StopReason};
+use crate::old_copies::{Notice, OldCopyCheck, StopReason};
 use crate::peers::PeerLinks;
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Address, MetadataView};
@@ -24,7 +24,7 @@ const NON_VOTER_CHECK_EVERY: usize = 5;
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const PROBES: usize = 15;
 /// A copy that stops waits this long to tell another node why.
-const FAREWELL_TIMEOUT: Duration = Duration::from_millis(300);
+const NOTICE_TIMEOUT: Duration = Duration::from_millis(300);
 /// A copy that has taken over the node's address stops within this time, if any node knows that it is old.
 const TAKEOVER_TIME: Duration = Duration::from_millis(900);
 
@@ -75,6 +75,11 @@ impl<B: IoBackend> Inquirer<B> {
                 return self.stop(self.removed());
             }
             let targets = self.targets(cluster, &shard, &view, turn);
+            if shard.controller().is_some_and(|controller| controller.metadata.has_diverged()) {
+                for address in &targets {
+                    drop(self.backend.spawn(self.clone().send_notice(*address, Notice::HasDiverged)));
+                }
+            }
             drop(shard);
             if !targets.is_empty() {
                 // In the background: an old address may drop packets, and must not delay the other
@@ -139,7 +144,7 @@ impl<B: IoBackend> Inquirer<B> {
             return;
         };
         if let Some(reason) = self.judge(cluster, &answer, sent_at) {
-            return self.stop_as_copy(cluster, address, reason).await;
+            return self.stop_as_copy(address, reason).await;
         }
         let Answer { identity, response, .. } = answer;
         let reached = Address { host: address.ip().to_string(), port: address.port() };
@@ -204,13 +209,11 @@ impl<B: IoBackend> Inquirer<B> {
     }
 
     /// Tells the node at an address why this process stops, and stops it. Nothing is deleted.
-    async fn stop_as_copy(&self, cluster: &ClusterConfig, address: SocketAddr, reason: StopReason) {
+    async fn stop_as_copy(self: Rc<Self>, address: SocketAddr, reason: StopReason) {
         if !self.old_copies.reject() {
             return;
         }
-        let farewell = reason.prepend_to(&inquiry_of(cluster));
-        let sent = inquire(&self.backend, self.peers.roster(), address, &farewell);
-        let _ = timeout(&self.backend, FAREWELL_TIMEOUT, sent).await;
+        self.clone().send_notice(address, Notice::Stops(reason)).await;
         let me = self.peers.roster().me().node.unwrap_or_default();
         let data = self.context.config.data.display();
         match reason {
@@ -225,6 +228,13 @@ impl<B: IoBackend> Inquirer<B> {
                  docs/recovery.md"
             )),
         }
+    }
+
+    async fn send_notice(self: Rc<Self>, address: SocketAddr, notice: Notice) {
+        let Some(cluster) = &self.context.config.cluster else { return };
+        let request = notice.prepend_to(&inquiry_of(cluster));
+        let sent = inquire(&self.backend, self.peers.roster(), address, &request);
+        let _ = timeout(&self.backend, NOTICE_TIMEOUT, sent).await;
     }
 
     fn stop(&self, message: String) {

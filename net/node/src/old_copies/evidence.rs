@@ -35,7 +35,16 @@ impl Evidence {
     }
 }
 
-/// Why a copy of a node stops. It tells one other node, whose status then names it.
+/// What the sender of an inquiry reports about itself. It looks offline or healthy to the others, so their status
+/// would not show that.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Notice {
+    Stops(StopReason),
+    /// Its metadata has another history than the controller's.
+    HasDiverged,
+}
+
+/// Why a copy of a node stops.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopReason {
     /// The cluster has seen this directory in a later state.
@@ -57,13 +66,13 @@ impl Evidence {
     }
 }
 
-impl StopReason {
+impl Notice {
     pub(crate) fn prepend_to(self, request: &[u8]) -> Vec<u8> {
         prepend(&rkyv::to_bytes::<Failure>(&self).expect("serializing to memory cannot fail"), request)
     }
 
-    pub(crate) fn of(request: &[u8]) -> Option<StopReason> {
-        rkyv::from_bytes::<StopReason, Failure>(extension_of(request)?).ok()
+    pub(crate) fn of(request: &[u8]) -> Option<Notice> {
+        rkyv::from_bytes::<Notice, Failure>(extension_of(request)?).ok()
     }
 }
 
@@ -88,9 +97,10 @@ mod tests {
     fn a_reader_that_knows_no_extension_gets_the_same_message() {
         let address = Address { host: "a-host-with-a-long-name".to_owned(), port: 7 };
         let plain = rkyv::to_bytes::<Failure>(&address).unwrap();
-        let extended = StopReason::Replaced.prepend_to(&plain);
+        let notice = Notice::Stops(StopReason::Replaced);
+        let extended = notice.prepend_to(&plain);
         assert_eq!(rkyv::from_bytes::<Address, Failure>(&extended).unwrap(), address);
-        assert_eq!((StopReason::of(&extended), StopReason::of(&plain)), (Some(StopReason::Replaced), None));
+        assert_eq!((Notice::of(&extended), Notice::of(&plain)), (Some(notice), None));
     }
 
     #[test]
