@@ -3,7 +3,7 @@
 
 use super::Shard;
 use super::event_summary::summarize;
-use crate::metadata::{self, MetadataView, NodeState, ThrottleSide};
+use crate::metadata::{self, MetadataView, NodeState};
 use crate::partition::{Partition, PartitionCommand};
 use crate::partition_name::log_partition;
 use flumen_io::IoBackend;
@@ -174,12 +174,12 @@ impl<B: IoBackend> Shard<B> {
         self.copy_checks.is_verifying.set(false);
     }
 
-    /// The bytes per second at which this shard would be the source of a reassignment.
+    /// The bytes per second at which this shard would copy a replica.
     fn verification_rate(&self) -> u64 {
         let view = self.view.borrow();
         let throttle = view.node(self.node).and_then(|own| {
-            let rate = own.throttles[ThrottleSide::Leader as usize];
-            (rate > 0).then(|| rate / u64::from(own.shards))
+            let lowest = own.throttles.into_iter().filter(|rate| *rate > 0).min();
+            lowest.map(|rate| rate / u64::from(own.shards))
         });
         throttle.unwrap_or(u64::MAX).min(self.live().limits.catch_up_bytes_per_second).max(1)
     }

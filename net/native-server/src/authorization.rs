@@ -49,14 +49,9 @@ impl<B: IoBackend> RequestContext<B> {
             // These concern only the connection itself.
             R::Hello(_) | R::Authenticate(_) | R::Ping(_) | R::Credit(_) | R::Unsubscribe(_) => Ok(()),
             // Their handlers leave out, or mark with an error, each item that the client may not describe.
-            R::Metadata(_) | R::Routes(_) | R::Describe(_) | R::DescribeHealth(_) | R::DescribeQueues(_) => {
-                Ok(())
-            }
-            R::CountJobs(_)
-            | R::DescribeGaps(_)
-            | R::PreviewRetention(_)
-            | R::ListSubscriptions(_)
-            | R::ListTransactions(_) => Ok(()),
+            R::Metadata(_) | R::Routes(_) | R::Describe(_) | R::DescribeHealth(_) => Ok(()),
+            R::DescribeGaps(_) | R::PreviewRetention(_) | R::DescribeQueues(_) | R::CountJobs(_) => Ok(()),
+            R::ListSubscriptions(_) | R::ListTransactions(_) => Ok(()),
             R::CheckRight(request) => self.check_right(request),
             R::Produce(request) => self.authorize_produce(request.group),
             R::InitProducer(_) if access.allows_any(Write, ResourceType::Topic) => Ok(()),

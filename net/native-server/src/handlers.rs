@@ -34,6 +34,7 @@ use flumen_wire::node::{
     Request, encode_reply,
 };
 use flumen_wire::*;
+use partition_health::{describe_gaps, describe_health, preview_retention};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -222,13 +223,9 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::Describe(request) => {
                 Ok(reply::<DescribeRequest>(correlation, &describe::describe(context, &request).await?))
             }
-            AnyRequest::DescribeHealth(of) => {
-                partition_health::describe_health(context, correlation, of).await
-            }
-            AnyRequest::PreviewRetention(of) => {
-                partition_health::preview_retention(context, correlation, of).await
-            }
-            AnyRequest::DescribeGaps(of) => partition_health::describe_gaps(context, correlation, of).await,
+            AnyRequest::DescribeHealth(of) => describe_health(context, correlation, of).await,
+            AnyRequest::PreviewRetention(of) => preview_retention(context, correlation, of).await,
+            AnyRequest::DescribeGaps(of) => describe_gaps(context, correlation, of).await,
             AnyRequest::Activity(request) => Ok(reply::<ActivityRequest>(
                 correlation,
                 &operations::activity_page(context, request.from).await,

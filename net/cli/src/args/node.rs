@@ -270,9 +270,9 @@ pub struct RepairArgs {
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 A directory from an earlier version keeps its format so that you can downgrade: every record is written twice, to the
-journal and to a segment. After this command, large batches bypass the journal and are written once, as in a new directory,
-and earlier versions refuse to open it. No stored data is rewritten. The node must be stopped; `flumen cluster finalize`
-does the same for all nodes of a running cluster.
+journal and to a segment, and a backup cannot tell that the node has returned to a disk snapshot. After this command, it
+works like a new directory, and earlier versions refuse to open it. No stored data is rewritten. The node must be stopped;
+`flumen cluster finalize` does the same for all nodes of a running cluster.
 
 Examples:
   flumen finalize /var/lib/flumen")]

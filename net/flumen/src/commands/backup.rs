@@ -297,6 +297,11 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
             units::duration(began.elapsed())
         ),
     });
+    print_notes(&backup);
+    Ok(backup.missing.first().map_or(Exit::Ok, |(_, error)| Exit::of(error)))
+}
+
+fn print_notes(backup: &flumen_node::backup::BackupOutcome) {
     if backup.is_history_unproven {
         print::note(
             "note: only offsets and topic ids were compared with the earlier backup, so a return of the source \
@@ -312,5 +317,4 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
     if !backup.is_committed && backup.previous.is_some() {
         print::note("note: to copy only the other partitions, back up into an empty directory");
     }
-    Ok(backup.missing.first().map_or(Exit::Ok, |(_, error)| Exit::of(error)))
 }

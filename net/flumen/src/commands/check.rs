@@ -391,7 +391,7 @@ pub(crate) fn finalize(args: &FinalizeArgs, output: OutputFormat) -> Result<()> 
     output.print(&FinalizeResult { directory, changed }, |done| {
         let what = match done.changed {
             true => {
-                "large batches bypass the journal from the next start; earlier versions can no longer \
+                "the next start uses the newest format; earlier versions can no longer \
                  open the directory"
             }
             false => "nothing to do: the directory already has the current format",
