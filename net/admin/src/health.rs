@@ -66,7 +66,7 @@ pub fn check(address: &str, check_kind: Check, connect: &Connect<'_>, is_public:
 }
 
 /// A standalone node as a cluster of one.
-pub(crate) fn standalone_node(shards: Vec<Value>) -> Cluster {
+pub fn standalone_node(shards: Vec<Value>) -> Cluster {
     let id = u64::from(NodeId::FIRST.0);
     let unavailable_if_node_fails = [(id.to_string(), total(&shards, "/partitions"))].into();
     let mut node = Node { node: id, votes: true, ..Node::default() };

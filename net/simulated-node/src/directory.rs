@@ -35,6 +35,20 @@ pub fn accept_loss(
     flumen_node::repair::accept_loss(machine, data, limits, topic, partition).map(|outcome| outcome.lost)
 }
 
+/// [`flumen_node::repair::accept`].
+#[inline(never)]
+pub fn repair<'a>(
+    backend: &'a MemBackend,
+    data: &'a DataPaths,
+    limits: &'a Limits,
+    topic: &'a str,
+    partition: PartitionNumber,
+) -> BoxFuture<'a, Result<Vec<(Offset, Offset)>>> {
+    Box::pin(
+        async move { Ok(flumen_node::repair::accept(backend, data, limits, topic, partition).await?.lost) },
+    )
+}
+
 /// Formats a data directory.
 ///
 /// # Errors

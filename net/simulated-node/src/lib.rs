@@ -13,7 +13,7 @@ mod store;
 mod stored_replicas;
 
 pub use directory::{
-    accept_loss, back_up, check, expand, fail_drive, format, inspect, open_directory, replace_drive,
+    accept_loss, back_up, check, expand, fail_drive, format, inspect, open_directory, repair, replace_drive,
     retry_drive,
 };
 pub use security::{ADMIN_PASSWORD, credentials, security};

@@ -1,9 +1,11 @@
-//! The scenario with an operator who runs commands at any moment, and waits for none to take effect. The
-//! operator also clones the cluster and returns it to old snapshots, while its store loses objects. In the
-//! end, each acknowledged record must be readable, unless it was trimmed, or the seed has destroyed its last
-//! copy and the status says so.
+//! The scenario with an operator who runs commands at any moment, and waits for none to take effect. The operator
+//! also takes backups, deletes files, starts copies of nodes and returns to old snapshots, while the store loses
+//! objects. In the end the operator follows the status's advice. The cluster must then be healthy and writable,
+//! with each acknowledged record that neither a trim nor an accepted loss has named.
 
+mod advice;
 mod commands;
+mod copies;
 pub(super) mod site;
 
 use super::context::Observations;
@@ -12,6 +14,7 @@ use super::standby::reader::SiteReader;
 use super::targeted::targeted;
 use crate::oracle::Invariant;
 use crate::rng::{self, Rng};
+use copies::Backup;
 use flumen_engine::tiering::api::Operation;
 use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster, MemWorld};
@@ -24,8 +27,8 @@ use std::time::Duration;
 
 pub(super) const SCENARIO: ClusterScenario = targeted(
     "impatient",
-    "An operator runs commands at any moment, and starts clones and old snapshots beside a store that loses \
-     objects.",
+    "An operator runs commands at any moment, takes backups, deletes files, and starts copies and old \
+     snapshots beside a store that loses objects.",
     &[],
     |rng, plan| {
         plan.nodes = [1, 3, 4][rng.index(3)];
@@ -37,7 +40,8 @@ pub(super) const SCENARIO: ClusterScenario = targeted(
 
 const URL: &str = "s3://simulated";
 const TIERED: &str = "orders";
-const TOPICS: [&str; 2] = [TIERED, "payments"];
+const PLAIN: &str = "payments";
+const TOPICS: [&str; 2] = [TIERED, PLAIN];
 const PARTITIONS: u32 = 2;
 const SECOND: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,6 +50,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 type Ledger = BTreeMap<(&'static str, u32, u64), u64>;
 
 struct Operator {
+    plan: ClusterPlan,
     site: Site,
     cluster: MemCluster,
     spare: ClusterMachine,
@@ -63,6 +68,9 @@ struct Operator {
     /// The tiered partitions whose old objects a trim or a repair has made unnecessary. A snapshot still
     /// needs them.
     rewritten: BTreeSet<u32>,
+    /// The plain partitions that have lost a file, and whether that was the only copy.
+    lost_files: BTreeMap<u32, bool>,
+    backup: Backup,
 }
 
 pub(super) async fn run(
@@ -75,6 +83,13 @@ pub(super) async fn run(
     let mut operator = Operator {
         store: SimulatedStore::install(&backend),
         spare: cluster.machine("clone", super::sim_node::ip(plan.nodes)),
+        backup: Backup {
+            machine: cluster.machine("backup", super::sim_node::ip(plan.nodes + 1)),
+            records: Ledger::new(),
+            may_be_ahead: false,
+        },
+        lost_files: BTreeMap::new(),
+        plan: plan.clone(),
         site: Site::new(&backend, machines, 0, plan.nodes.min(3)),
         cluster,
         observed,
@@ -99,8 +114,20 @@ pub(super) async fn run(
         operator.write(2).await;
         backend.sleep(Duration::from_millis(operator.rng.skewed(1, 4_000))).await;
     }
-    operator.follow_advice().await;
-    operator.check().await;
+    if operator.follow_advice().await {
+        operator.check_writable().await;
+        operator.check().await;
+    }
+}
+
+/// Whether a reader has seen a record of a ledger.
+fn has_read(
+    reader: &SiteReader,
+    (&(topic, partition, offset), number): (&(&'static str, u32, u64), &u64),
+) -> bool {
+    let log = reader.logs.get(&(topic.to_owned(), partition as i32));
+    let found = log.and_then(|log| log.records.get(&offset)?.content.1.as_deref());
+    found.is_some_and(|value| value.starts_with(&number.to_le_bytes()))
 }
 
 impl Operator {
@@ -136,12 +163,16 @@ impl Operator {
     }
 
     async fn write(&mut self, records: usize) {
+        self.write_to(&self.site.clone(), records).await;
+    }
+
+    async fn write_to(&mut self, site: &Site, records: usize) {
         for (topic, partition) in
             TOPICS.into_iter().flat_map(|topic| (0..PARTITIONS).map(move |number| (topic, number)))
         {
             for _ in 0..records {
                 self.sent += 1;
-                let Some(offset) = self.site.produce(topic, partition, self.sent).await else { break };
+                let Some(offset) = site.produce(topic, partition, self.sent).await else { break };
                 if self.acked.insert((topic, partition, offset), self.sent).is_some() {
                     self.report(
                         Invariant::OffsetsAreStable,
@@ -157,17 +188,12 @@ impl Operator {
             (self.site.machines.iter().map(|machine| machine.world().copy()).collect(), self.acked.clone());
     }
 
-    /// Does what the errors advise, and accepts no loss of a drive's records.
-    async fn follow_advice(&mut self) {
-        self.log("the operator follows the advice".to_owned());
-        self.site.backend.sleep(5 * SECOND).await;
-        self.site.throttle(false).await.ok();
-        self.site.restore_drives().await;
-        // A lost marker beside a lost object needs the operator's consent.
-        let operation = if self.damaged.is_empty() { Operation::Set } else { Operation::SetAcceptingLoss };
-        let result = self.site.tiering(operation(URL.to_owned())).await;
-        self.log(format!("tiering set: {result:?}"));
-        self.site.backend.sleep(5 * SECOND).await;
+    async fn check_writable(&mut self) {
+        let before = self.acked.len();
+        self.write(1).await;
+        if self.acked.len() < before + TOPICS.len() * PARTITIONS as usize {
+            self.report(Invariant::RecoversAfterFaults, "a healthy cluster refuses a record".to_owned());
+        }
     }
 
     async fn check(&self) {
@@ -177,28 +203,15 @@ impl Operator {
         while !reader.advance().await && backend.now() < until {
             backend.sleep(SECOND / 10).await;
         }
-        let reports = self.site.tier_reports().await;
-        for (&(topic, partition, offset), number) in &self.acked {
-            let log = reader.logs.get(&(topic.to_owned(), partition as i32));
-            let found = log.and_then(|log| log.records.get(&offset)?.content.1.as_deref());
-            let report = &reports[partition as usize];
-            let waits = log.is_none_or(|log| log.next <= offset);
-            if found.is_some_and(|value| value.starts_with(&number.to_le_bytes())) {
-                self.count("records read", 1);
-            } else if topic == TIERED
-                && waits
-                && self.damaged.contains(&partition)
-                && report["partitions_failing_reads"] == 1
-            {
-                self.count("records behind a reported hole", 1);
-            } else {
-                let next = log.map(|log| log.next);
-                let what = format!(
-                    "{topic}/{partition} lacks record {number} at offset {offset}; the reader is at \
-                     {next:?}, and {TIERED} reports {report}"
-                );
-                return self.report(Invariant::AckedRecordsPresent, what);
-            }
+        self.count("records read", self.acked.len() as u64);
+        if let Some(((topic, partition, offset), number)) =
+            self.acked.iter().find(|one| !has_read(&reader, *one))
+        {
+            let next = reader.logs.get(&((*topic).to_owned(), *partition as i32)).map(|log| log.next);
+            let what = format!(
+                "{topic}/{partition} lacks record {number} at offset {offset}; the reader is at {next:?}"
+            );
+            self.report(Invariant::AckedRecordsPresent, what);
         }
     }
 }

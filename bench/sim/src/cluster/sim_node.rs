@@ -219,6 +219,27 @@ pub(super) fn start_once(machine: &ClusterMachine, config: &NodeConfig) -> MemPr
     start(machine, config).process
 }
 
+/// Starts a node whose process exits when it fails, as the shipped one does.
+pub(super) fn start_until_failure(
+    backend: &MemBackend,
+    machine: &ClusterMachine,
+    config: &NodeConfig,
+) -> MemProcess {
+    let Running { process, seen, .. } = start(machine, config);
+    let watched = process.clone();
+    let clock = backend.clone();
+    drop(backend.spawn(async move {
+        while watched.exit().is_none() && seen.failed.get().is_none() {
+            clock.sleep(Duration::from_millis(50)).await;
+        }
+        if let Some(error) = seen.failed.get().filter(|_| watched.exit().is_none()) {
+            tracing::warn!(%error, "a node exits");
+            watched.kill();
+        }
+    }));
+    process
+}
+
 fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
     // The security state of a process does not outlive it.
     let security = config.security.as_ref().map(|_| security(LoginConfig::default()));

@@ -197,7 +197,11 @@ impl NativeClient {
                 let hello = HelloRequest::new(&self.name, Some(shard));
                 Connection::open_secure(&hello, security, None, moment(&self.backend))
             }
-            (None, Some(_)) => Connection::open_following(&self.name, Some(shard)),
+            (None, Some(_)) => {
+                // As in the shipped tools, this hello requests the features of backups too.
+                let hello = HelloRequest::following(&self.name, Some(shard));
+                Connection::open_secure(&hello, &Security::plaintext(), None, moment(&self.backend))
+            }
             (None, None) => Connection::open(&self.name, Some(shard)),
         };
         let mut link = Link { stream, connection: connection.expect("a short name") };

@@ -291,6 +291,23 @@ fn an_impatient_operator_loses_no_acknowledged_record() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn an_impatient_operator_keeps_backups_and_finds_a_way_out_by_the_advice() {
+    let commands = vec![
+        "impatient: back up",
+        "impatient: run a second copy of a node",
+        "impatient: lose a file",
+        "impatient: accepted losses",
+    ];
+    holds_until("impatient", commands);
+}
+
+#[test]
+fn faults_of_single_connections_leave_one_serving_leader() {
+    holds_until("connections", vec!["connections: a link is down", "connections: a new leader serves"]);
+}
+
+#[test]
 fn an_idle_partition_fails_over_without_a_stale_read_or_a_loss() {
     let faults =
         vec!["idle: a follower is down", "idle: the leader is cut off", "idle: the last write is corrupt"];

@@ -18,13 +18,13 @@ use std::time::Duration;
 /// Longer than a started cluster waits before it deletes older objects.
 const CLONE_SECONDS: u32 = 25;
 
-type Outcome = Result<(), String>;
+pub(super) type Outcome = Result<(), String>;
 
 impl Operator {
     pub(super) async fn run_command(&mut self) {
         let node = self.rng.index(self.site.machines.len());
         let is_on = self.rng.coin();
-        let kind = self.rng.below(17);
+        let kind = self.rng.below(23);
         let power_cut = ((5..10).contains(&kind) && self.rng.one_in(4)).then(|| {
             let site = self.site.clone();
             let delay = Duration::from_micros(self.rng.skewed(100, 100_000));
@@ -54,6 +54,9 @@ impl Operator {
                 ("take a snapshot", Ok(()))
             }
             15 => ("wipe all nodes", self.wipe_nodes(node).await),
+            16..19 => ("back up", self.back_up().await),
+            19 => ("run a second copy of a node", self.run_second_copy(node).await),
+            20 | 21 => ("lose a file", self.lose_file(node).await),
             _ => {
                 for node in if is_on { 0..self.site.machines.len() } else { node..node + 1 } {
                     self.site.machines[node].cut_power();
@@ -92,16 +95,20 @@ impl Operator {
         Ok(())
     }
 
-    async fn any_partition(&mut self) -> Result<(&'static str, u32, PartitionMetadata), String> {
-        let topic = TOPICS[self.rng.index(TOPICS.len())];
-        let number = self.rng.index(PARTITIONS as usize);
+    fn any_partition(&mut self) -> (&'static str, u32) {
+        (TOPICS[self.rng.index(TOPICS.len())], self.rng.index(PARTITIONS as usize) as u32)
+    }
+
+    async fn describe(&self, topic: &str, number: u32) -> Result<PartitionMetadata, String> {
         let mut reply = self.site.call(&MetadataRequest { topics: vec![topic.to_owned()] }).await?;
-        let partition = reply.topics.pop().and_then(|topic| topic.partitions.into_iter().nth(number));
-        Ok((topic, number as u32, partition.ok_or("the node does not know the topic")?))
+        let partition =
+            reply.topics.pop().and_then(|topic| topic.partitions.into_iter().nth(number as usize));
+        Ok(partition.ok_or("the node does not know the topic")?)
     }
 
     async fn change_topology(&mut self, node: usize) -> Outcome {
-        let (topic, _, partition) = self.any_partition().await?;
+        let (topic, number) = self.any_partition();
+        let partition = self.describe(topic, number).await?;
         let id = NodeId(node as u32 + 1);
         let size = self.site.machines.len() as u32;
         let places =
@@ -145,9 +152,14 @@ impl Operator {
     }
 
     async fn trim(&mut self) -> Outcome {
-        let (topic, number, partition) = self.any_partition().await?;
+        let (topic, number) = self.any_partition();
         let before = self.rng.below(40);
-        for ledger in [&mut self.acked, &mut self.snapshot.1] {
+        self.trim_before(topic, number, before).await
+    }
+
+    pub(super) async fn trim_before(&mut self, topic: &'static str, number: u32, before: u64) -> Outcome {
+        let partition = self.describe(topic, number).await?;
+        for ledger in [&mut self.acked, &mut self.snapshot.1, &mut self.backup.records] {
             ledger.retain(|key, _| !((topic, number, 0)..(topic, number, before)).contains(key));
         }
         self.rewritten.extend((topic == TIERED).then_some(number));
@@ -217,6 +229,7 @@ impl Operator {
             .zip(&self.snapshot.0)
             .for_each(|(machine, disk)| machine.world().copy_disk_from(disk));
         self.acked = self.snapshot.1.clone();
+        self.backup.may_be_ahead = true;
         self.damaged.extend(&self.rewritten);
         // The producers are often back before the store is.
         self.store.fault.set(self.rng.coin().then_some((StoreFault::Refused, 100)));

@@ -4,6 +4,7 @@ use super::{SECOND, TIERED};
 use crate::cluster::hardware::SECOND_DRIVE;
 use crate::cluster::sim_node;
 use crate::transport::{Dialect, KafkaClient, NativeClient, Response};
+use flumen_admin::health;
 use flumen_engine::tiering::api::Operation;
 use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, DiskTrigger, MemBackend, MemProcess};
@@ -11,11 +12,12 @@ use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduce
 use flumen_kafka::messages::{ProduceRequest, ProduceResponse, TopicName};
 use flumen_kafka::{Api, codes};
 use flumen_model::batch::{BatchBuilder, Compression};
-use flumen_model::{Kind, NodeId, ShardId, UnixMillis};
+use flumen_model::{Kind, NodeId, Offset, PartitionNumber, ShardId, UnixMillis};
 use flumen_wire::node::{ChangeSettingsRequest, TieringRequest};
 use flumen_wire::{AlterTopicRequest, Request, StatusRequest, node};
 use serde_json::{Value, json};
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -68,6 +70,11 @@ impl Site {
     }
 
     pub(crate) fn start(&self, node: usize) -> MemProcess {
+        self.start_as(node, NodeId(node as u32 + 1))
+    }
+
+    /// Starts the node of a machine. Nothing restarts it after a failure.
+    pub(super) fn start_as(&self, node: usize, id: NodeId) -> MemProcess {
         let mut config = sim_node::config(self.first + node, self.size, 2);
         config.data = sim_node::data(2);
         config.limits.catch_up_bytes_per_second = SLOW_BYTES_PER_SECOND;
@@ -76,10 +83,10 @@ impl Site {
         }
         config.cluster.take_if(|_| self.size == 1);
         if let Some(cluster) = &mut config.cluster {
-            cluster.node = Some(NodeId(node as u32 + 1));
-            cluster.join.retain(|_| node >= self.size);
+            cluster.node = Some(id);
+            cluster.join.retain(|_| node >= self.size || id != NodeId(node as u32 + 1));
         }
-        sim_node::start_once(&self.machines[node], &config)
+        sim_node::start_until_failure(&self.backend, &self.machines[node], &config)
     }
 
     pub(crate) fn start_all(&self) {
@@ -119,17 +126,45 @@ impl Site {
         Ok(serde_json::from_str(&reply.json).expect("it is JSON"))
     }
 
-    /// The report of each tiered partition. A removed node reaches no leader, and does not exit in this
-    /// scenario.
-    pub(super) async fn tier_reports(&self) -> Value {
-        for (number, machine) in self.numbers().zip(&self.machines) {
-            let node = Site::new(&self.backend, vec![machine.clone()], number, self.size);
-            let reports = node.tiering(Operation::Topic(TIERED.to_owned())).await.unwrap_or_default();
-            if reports.as_array().is_some_and(|all| !all.iter().all(Value::is_null)) {
-                return reports;
+    /// The problems that `flumen cluster check` finds.
+    pub(super) async fn problems(&self) -> Vec<String> {
+        let mut statuses = BTreeMap::new();
+        for number in self.numbers() {
+            let mut client = NativeClient::at(&self.backend, "operator", sim_node::native(number));
+            let mut shards = Vec::new();
+            for shard in [0, 1].map(ShardId) {
+                let reply = client.request(shard, &StatusRequest {}).await.ok();
+                shards.extend(
+                    reply.map(|reply| serde_json::from_str::<Value>(&reply.json).expect("it is JSON")),
+                );
             }
+            statuses.extend((shards.len() == 2).then_some((number as u64 + 1, shards)));
         }
-        Value::Null
+        let cluster = match statuses.values().next().cloned() {
+            None => return vec!["no node responds".to_owned()],
+            Some(local) if self.size == 1 => health::standalone_node(local),
+            Some(local) => health::snapshot::Cluster::merge(&local, statuses),
+        };
+        cluster.problems().into_iter().map(|problem| problem.text).collect()
+    }
+
+    /// Runs `flumen repair --accept-loss` on a stopped node, and returns the offsets that it has given up.
+    pub(super) async fn repair(
+        &self,
+        node: usize,
+        topic: &'static str,
+        number: u32,
+    ) -> Result<Vec<(Offset, Offset)>, String> {
+        let result = Arc::new(OnceLock::new());
+        let shared = result.clone();
+        let main = move |backend| async move {
+            let (data, limits) = (sim_node::data(2), sim_node::limits());
+            let _ = shared.set(
+                flumen_simulated_node::repair(&backend, &data, &limits, topic, PartitionNumber(number)).await,
+            );
+        };
+        self.machines[node].start(|_| vec![main]).ended().await;
+        result.get().expect("nothing interrupts it").clone().map_err(|error| error.message)
     }
 
     /// Changes a setting of the tiered topic.
@@ -267,7 +302,7 @@ impl Site {
         Err("the cluster does not accept the empty node".to_owned())
     }
 
-    async fn is_online(&self, node: usize, shard: ShardId) -> bool {
+    pub(super) async fn is_online(&self, node: usize, shard: ShardId) -> bool {
         let mut client = NativeClient::at(&self.backend, "operator", sim_node::native(node));
         client
             .request(shard, &StatusRequest {})
