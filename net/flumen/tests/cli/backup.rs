@@ -265,7 +265,8 @@ fn a_backup_has_a_newer_feature_bit_only_when_its_contents_need_it() {
     let newer_bits = || {
         back_up(&node, &copy);
         let superblock = std::fs::read(copy.join("super.A")).unwrap();
-        u64::from_le_bytes(superblock[32..40].try_into().unwrap()) & !511
+        // A new node has term ids from the start.
+        u64::from_le_bytes(superblock[32..40].try_into().unwrap()) & !511 & !(1 << 30)
     };
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t", "-z", "lz4"], &numbers(1, 100));

@@ -167,7 +167,7 @@ fn a_first_version_directory_keeps_its_format_until_it_is_finalized_and_then_byp
         let printed: Value = serde_json::from_slice(&flumen(&["--json", "finalize", path]).stdout).unwrap();
         assert_eq!(printed["changed"], changed);
     }
-    assert_eq!(features(), [256u64.to_le_bytes(); 2]);
+    assert_eq!(features(), [(256u64 | 1 << 30).to_le_bytes(); 2]);
     for backend in BACKENDS {
         let bytes = journaled(&data, shards, backend, backend);
         assert!(bytes < 6_000_000, "{backend}: {bytes} bytes");

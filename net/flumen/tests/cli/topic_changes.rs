@@ -91,7 +91,8 @@ fn a_dry_run_counts_the_records_and_changes_nothing() {
         ("--unset retention.ms", 0, "up to 3 records"),
         ("--set retention.ms=20d", 0, "up to 2 records"),
         ("--set retention.ms=9000w", 0, "delete 0 records"),
-        ("--set retention.bytes=1", 0, "about 4 records"),
+        // No segment is closed yet.
+        ("--set retention.bytes=1", 0, "delete 0 records"),
         ("--set retention.bytes=1GB", 0, "delete 0 records"),
         ("--set cleanup.policy=compact", 0, "up to 4 records"),
         ("--partitions 3", 0, "delete 0 records"),

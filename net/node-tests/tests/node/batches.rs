@@ -258,7 +258,7 @@ fn features(world: &MemWorld) -> u64 {
     let (tx, rx) = std::sync::mpsc::channel();
     let main = move |backend: MemBackend| async move {
         let block = Superblock::load(&backend, Path::new("/data")).await.unwrap().unwrap();
-        tx.send(block.features & !(flumen_log::superblock::Feature::JournalBypass.bit())).unwrap();
+        tx.send(block.features & !crate::common::FEATURES_OF_A_NEW_DIRECTORY).unwrap();
     };
     let machine = flumen_io::mem::MemMachine::new(world.clone(), 1);
     flumen_io::Machine::run(machine, vec![main]).unwrap();

@@ -339,3 +339,7 @@ pub fn limits_with_real_journal() -> Limits {
 pub fn position_of(needle: &[u8], bytes: &[u8]) -> Option<usize> {
     memchr::memmem::find(bytes, needle)
 }
+
+/// The format features that a standalone node has from its first start.
+pub const FEATURES_OF_A_NEW_DIRECTORY: u64 =
+    flumen_engine::Feature::JournalBypass.bit() | flumen_engine::Feature::TermIds.bit();

@@ -50,7 +50,7 @@ fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemHost) -> F
 /// The feature bits of the running node's directory, except those that every new directory has.
 async fn enabled_features(backend: &MemHost) -> u64 {
     let (superblock, _) = Superblock::read(backend, &config(1).data).await.unwrap().unwrap();
-    superblock.features & !(flumen_log::superblock::Feature::JournalBypass.bit())
+    superblock.features & !crate::common::FEATURES_OF_A_NEW_DIRECTORY
 }
 
 /// The Kafka requests that these tests need.

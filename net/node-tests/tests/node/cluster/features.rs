@@ -202,13 +202,14 @@ fn a_feature_is_finalized_only_when_all_nodes_support_it_and_then_excludes_older
         let who = async |node: usize| nodes.identity_of(node).await;
         let there = who(controller).await;
         let today = who(third).await;
-        assert_eq!((today.features_needed, today.features_known & QUEUES), (MOVES, QUEUES));
+        let needed = MOVES | flumen_engine::Feature::TermIds.bit();
+        assert_eq!((today.features_needed, today.features_known & QUEUES), (needed, QUEUES));
         let address = nodes.machine(controller).address(PEERS);
         let place = Member { directory: there.directory, is_replacement: false, addresses: vec![address] };
         let place = (there.node.unwrap(), place);
 
         nodes.kill(third);
-        let old = FakeNode::start(&nodes, Identity { features_known: MOVES, ..today }, place.clone());
+        let old = FakeNode::start(&nodes, Identity { features_known: needed, ..today }, place.clone());
         let message = old.finalize(QUEUES).await.unwrap_err().message;
         let third_id = third + 1;
         assert_eq!(
@@ -241,7 +242,7 @@ fn a_feature_is_finalized_only_when_all_nodes_support_it_and_then_excludes_older
         (0..3).for_each(|node| nodes.kill(node));
         (0..3).for_each(|node| nodes.start(node));
         nodes.wait_ready().await;
-        assert_eq!(who(third).await.features_needed, MOVES | QUEUES, "features survive a restart");
+        assert_eq!(who(third).await.features_needed, needed | QUEUES, "features survive a restart");
         nodes.create("orders", 1, -1).await;
     });
 }

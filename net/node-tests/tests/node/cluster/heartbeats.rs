@@ -8,12 +8,12 @@ use flumen_io::mem::Link;
 const PARTITIONS: usize = 12;
 
 impl Nodes {
-    async fn create_idle_topic(&self) {
+    pub async fn create_idle_topic(&self) {
         self.create("orders", PARTITIONS as i32, 3).await;
         self.backend.sleep(ms(5_000)).await;
     }
 
-    async fn available_on(&self, node: usize) -> usize {
+    pub async fn available_on(&self, node: usize) -> usize {
         self.report(node).await.shards.iter().map(|shard| shard.status.as_ref().unwrap().available).sum()
     }
 
@@ -25,13 +25,13 @@ impl Nodes {
         sum
     }
 
-    async fn produce_to_all(&self) {
+    pub async fn produce_to_all(&self) {
         for partition in 0..PARTITIONS as i32 {
             self.produce("orders", partition, "v").await;
         }
     }
 
-    async fn assert_second_shards_are_silent(&self) {
+    pub async fn assert_second_shards_are_silent(&self) {
         for node in (0..3).filter(|node| self.runs(*node)) {
             let sent = async || self.report(node).await.shards[1].status.as_ref().unwrap().heartbeats;
             let before = sent().await;

@@ -22,12 +22,12 @@ impl Nodes {
         result.get().unwrap().clone()
     }
 
-    fn start_on_copy(&self, node: usize, copy: &MemWorld) {
+    pub fn start_on_copy(&self, node: usize, copy: &MemWorld) {
         self.machine(node).world().copy_disk_from(copy);
         self.start(node);
     }
 
-    async fn shard_status(&self, node: usize, shard: u16) -> String {
+    pub async fn shard_status(&self, node: usize, shard: u16) -> String {
         let address = self.machine(node).address(NATIVE);
         let client = NativeClient::connect_newest_to(&self.backend, address, shard).await;
         client.call(&flumen_wire::StatusRequest {}).await.unwrap().json

@@ -72,7 +72,7 @@ impl Nodes {
         Ok(serde_json::from_str(&reply.json).unwrap())
     }
 
-    async fn call_native<R: Request>(&self, request: &R) -> Result<R::Reply> {
+    pub async fn call_native<R: Request>(&self, request: &R) -> Result<R::Reply> {
         let node = self.machine(
             (0..MACHINES).find(|node| self.runs(*node) && self.avoided.get() != Some(*node)).unwrap(),
         );
@@ -256,14 +256,6 @@ fn compaction_queues_and_changes_that_would_lose_records_are_refused() {
         ] {
             assert!(t.alter("t", settings).await.unwrap_err().message.contains(cause));
         }
-        assert!(
-            t.nodes
-                .tiering(Operation::Set("s3://other".into()))
-                .await
-                .unwrap_err()
-                .message
-                .contains("only the options")
-        );
         t.nodes.tiering(Operation::Set(format!("{URL}?region=b"))).await.unwrap();
         t.nodes.kill(2);
         assert!(
@@ -274,6 +266,23 @@ fn compaction_queues_and_changes_that_would_lose_records_are_refused() {
                 .message
                 .contains("node 3 cannot use the store")
         );
+    });
+}
+
+#[test]
+fn a_store_under_another_name_needs_its_objects_or_an_accepted_loss() {
+    with_store(1, |t| async move {
+        t.write(0..300).await;
+        t.wait(PROBATION).await;
+        t.nodes.tiering(Operation::Set("s3://complete-copy".into())).await.unwrap();
+        assert_eq!(t.read().await, all(0..300));
+        t.store.objects.take();
+        let refused = t.nodes.tiering(Operation::Set("s3://empty".into())).await.unwrap_err();
+        assert!(refused.message.contains("--accept-loss"), "{refused}");
+        t.nodes.tiering(Operation::SetAcceptingLoss("s3://empty".into())).await.unwrap();
+        t.write(300..600).await;
+        t.wait(PROBATION).await;
+        assert!(!t.keys("/data/").is_empty());
     });
 }
 
