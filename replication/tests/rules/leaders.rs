@@ -28,7 +28,7 @@ impl Trio {
 
     fn commit(&mut self, batches: usize) {
         for _ in 0..batches {
-            self.drivers[0].propose(EntryKind::Batch, Bytes::from_static(b"batch")).unwrap();
+            self.drivers[0].propose(EntryKind::Batch, Bytes::from_static(b"batch")).expect("it leads");
             self.exchange();
         }
     }
