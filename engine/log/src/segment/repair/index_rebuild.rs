@@ -153,6 +153,8 @@ impl<B: IoBackend> Repairer<'_, B> {
         let failed =
             |error: io::Error| ReadFault::new(&new, 0, format_args!("failed to write the index: {error}"));
         let files = &self.segments.spec.open_files;
+        let made = self.segments.writer().remake_dir(backend).await;
+        made.map_err(|error| ReadFault::new(&new, 0, format_args!("{}", error.message)))?;
         let file =
             files.with_descriptor(backend, || backend.open(&new, Access::WRITE)).await.map_err(failed)?;
         let mut buf = backend.buf_unzeroed(index.len());

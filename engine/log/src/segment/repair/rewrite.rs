@@ -174,6 +174,10 @@ impl<B: IoBackend> Repairer<'_, B> {
         let path = self.segments.path(base_offset, FileKind::Log);
         let files = &self.segments.spec.open_files;
         files.forget(self.segments.owner, self.segments.id(base_offset));
+        if position == 0 {
+            // The whole directory may be missing.
+            self.segments.writer().remake_dir(backend).await?;
+        }
         let opened = files.with_descriptor(backend, || backend.open(&path, Access::WRITE)).await;
         let file = opened.map_err(|error| write_failed(&path, "open", &error))?;
         // The file may have been missing, and was then just created.

@@ -430,8 +430,7 @@ impl<B: IoBackend> Writer<'_, B> {
             // The topic was deleted and its directory moved to the trash, but a crash came before this Raft
             // group was removed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.segments.inner_mut().writer.dir_made = false;
-                self.make_dir(backend).await?;
+                self.remake_dir(backend).await?;
                 self.open(backend, &path, Access::WRITE).await
             }
             opened => opened,
@@ -445,6 +444,12 @@ impl<B: IoBackend> Writer<'_, B> {
         );
         self.note_dirty_dir(&self.segments.spec.dir);
         Ok(file)
+    }
+
+    /// Creates the partition's directory, even if it was created before and has been deleted since.
+    pub(in crate::segment) async fn remake_dir(self, backend: &B) -> Result<()> {
+        self.segments.inner_mut().writer.dir_made = false;
+        self.make_dir(backend).await
     }
 
     /// Creates the partition's directory. It and its ancestors may exist without being durable: created just
