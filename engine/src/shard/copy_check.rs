@@ -1,4 +1,4 @@
-//! The checks that a replica really has its records. A copy counts only if it is there: a start compares the
+//! The checks that a replica really has its records. A copy counts only if it is there: a shard compares the
 //! lists of segments with the files, and a leader reads its whole copy before it gives up the others.
 
 use super::Shard;
@@ -16,6 +16,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
+
+/// A running node compares its files this often. Each comparison costs one `stat` per segment.
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The state of one shard's checks.
 #[derive(Default)]
@@ -74,19 +77,32 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Starts to compare each replica's list of segments with its files.
+    /// Starts to compare each replica's list of segments with its files, now and at intervals.
     pub(super) fn start_file_check(self: &Rc<Self>) {
         self.copy_checks.is_checking_files.set(true);
         let this = self.clone();
         drop(self.backend.spawn(async move {
-            let mut pacer = ScanPacer::new(&this.backend);
-            for partition in this.partitions() {
-                this.check_files(&partition).await;
-                pacer.pause().await;
-            }
+            this.check_files_of(this.partitions()).await;
             this.copy_checks.is_checking_files.set(false);
             this.progress.notify_all();
+            let (backend, shard) = (this.backend.clone(), Rc::downgrade(&this));
+            drop(this);
+            loop {
+                backend.sleep(FILE_CHECK_INTERVAL).await;
+                let Some(this) = shard.upgrade().filter(|shard| !shard.closing.get()) else { return };
+                // The files of an incomplete replica are still being written.
+                let complete = this.partitions().into_iter().filter(|partition| partition.log.is_complete());
+                this.check_files_of(complete).await;
+            }
         }));
+    }
+
+    async fn check_files_of(&self, partitions: impl IntoIterator<Item = Rc<Partition<B>>>) {
+        let mut pacer = ScanPacer::new(&self.backend);
+        for partition in partitions {
+            self.check_files(&partition).await;
+            pacer.pause().await;
+        }
     }
 
     /// Returns once the replicas' reports include the result of the file check.
