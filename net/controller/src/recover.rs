@@ -100,9 +100,12 @@ async fn plan_losses<B: IoBackend>(
         lost.contains(&node)
             || view.node(node).is_some_and(|node| node.state == NodeState::Lost || node.is_rebuilding)
     };
+    // A sole replica that has moved to a node after the snapshot on which that node now runs.
+    let is_empty = |raft_group| matches!(reports.of(raft_group), [(_, only)] if only.last.1 == 0);
     // A partition that was being reassigned away from a lost disk no longer lists that replica.
     let affected = view.partitions().filter(|one| {
         one.reassignment.is_some()
+            || (one.replicas.len() == 1 && is_empty(one.raft_group))
             || one
                 .replicas
                 .iter()

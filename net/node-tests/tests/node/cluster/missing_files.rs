@@ -125,6 +125,54 @@ fn a_sole_replica_without_a_file_counts_as_corrupt_until_its_repair() {
 }
 
 #[test]
+fn a_sole_replica_without_its_folder_can_be_repaired() {
+    each(1, |nodes| async move {
+        let file = nodes.stop_with_closed_segment(&[3]).await;
+        nodes.machine(2).world().erase(file.parent().unwrap()).unwrap();
+        let lost = nodes.repair_third_node().await as usize;
+        nodes.produce("t", 0, "v").await;
+        assert_eq!((nodes.corrupt_replicas_on(2).await, nodes.count("t").await), (0, RECORDS + 1 - lost));
+    });
+}
+
+#[test]
+fn a_running_node_notices_a_deleted_file() {
+    each(1, |nodes| async move {
+        let file = nodes.stop_with_closed_segment(&[3]).await;
+        nodes.start(2);
+        nodes.wait_ready().await;
+        nodes.backend.sleep(ms(1_000)).await;
+        nodes.machine(2).world().erase(&file).unwrap();
+        nodes.backend.sleep(ms(600_000)).await;
+        assert_eq!(nodes.corrupt_replicas_on(2).await, 1);
+    });
+}
+
+#[test]
+fn a_sole_replica_that_came_after_a_snapshot_of_its_node_can_be_recovered() {
+    each(1, |nodes| async move {
+        nodes.within.set(ms(20_000));
+        nodes.create_filled("t", 1, 2).await;
+        nodes.run_operation(nodes.reassignment_of("t", &[1]).await).await;
+        nodes.stop(2).await;
+        let snapshot = nodes.machine(2).world().copy();
+        nodes.start(2);
+        nodes.wait_ready().await;
+        nodes.run_operation(nodes.reassignment_of("t", &[3]).await).await;
+        nodes.backend.sleep(ms(2_000)).await;
+        nodes.kill(2);
+        nodes.start_on_copy(2, &snapshot);
+        assert!(nodes.final_error(2).await.contains("is an old copy"));
+        nodes.machine(2).world().erase(nodes.config(2).data.join("old-copy")).unwrap();
+        nodes.start(2);
+        nodes.wait_ready().await;
+        nodes.backend.sleep(ms(5_000)).await;
+        assert_eq!(nodes.recover(&[], true).await.unwrap().len(), 1);
+        nodes.produce("t", 0, "v").await;
+    });
+}
+
+#[test]
 fn a_reassignment_of_a_corrupt_sole_replica_ends_by_a_repair_or_a_cancellation() {
     // Without a checkpoint, the start finds the corruption, and the replica never leads.
     let cold = RESTARTS_TO_CHECKPOINT;
@@ -140,6 +188,8 @@ fn a_reassignment_of_a_corrupt_sole_replica_ends_by_a_repair_or_a_cancellation()
             if is_restarted {
                 nodes.stop(2).await;
                 nodes.start(2);
+                nodes.wait_ready().await;
+                nodes.backend.sleep(ms(2_000)).await;
             }
             assert_eq!(nodes.recover(&[], false).await.unwrap(), []);
             if is_cancelled {
