@@ -114,6 +114,17 @@ pub fn poll(address: &str, connect: &Connect<'_>) -> Result<Vec<Value>> {
     std::iter::once(Ok(first)).chain((1..shards).map(|shard| Ok(status(shard)?.1))).collect()
 }
 
+/// Polls nodes in parallel.
+fn poll_all(nodes: &[&Node], connect: &Connect<'_>) -> BTreeMap<u64, Result<Vec<Value>>> {
+    std::thread::scope(|scope| {
+        let polls = nodes
+            .iter()
+            .map(|node| (node.node, scope.spawn(|| Some(poll(node.native.as_deref()?, connect)))));
+        let polls: Vec<_> = polls.collect();
+        polls.into_iter().filter_map(|(node, poll)| Some((node, poll.join().ok()??))).collect()
+    })
+}
+
 /// A number in a status; 0 if the node's release does not report it.
 pub fn number(value: &Value, pointer: &str) -> u64 {
     value.pointer(pointer).and_then(Value::as_u64).unwrap_or(0)
@@ -172,17 +183,22 @@ impl Cluster {
     /// node.
     pub fn gather(local: &[Value], connect: &Connect<'_>) -> Option<Cluster> {
         let known = Cluster::of(Some(view(local)).filter(|view| !view.is_null())?);
+        let others = known.nodes.iter().filter(|node| Some(node.node) != node_id(local));
         // Without a controller, this node's record of the offline nodes may be stale.
-        let others = known.nodes.iter().filter(|node| !node.offline || known.controller.is_none());
-        let others = others.filter(|node| Some(node.node) != node_id(local));
-        let results: BTreeMap<_, _> = std::thread::scope(|scope| {
-            let polls: Vec<_> = others
-                .map(|node| (node.node, scope.spawn(|| Some(poll(node.native.as_deref()?, connect)))))
-                .collect();
-            polls.into_iter().filter_map(|(node, poll)| Some((node, poll.join().ok()??))).collect()
-        });
-        let responses = results.iter().filter_map(|(node, result)| Some((*node, result.clone().ok()?)));
-        let mut cluster = Cluster::merge(local, responses.collect());
+        let (online, offline): (Vec<_>, Vec<_>) =
+            others.partition(|node| !node.offline || known.controller.is_none());
+        let merge = |results: &BTreeMap<u64, Result<Vec<Value>>>| {
+            let responses = results.iter().filter_map(|(node, result)| Some((*node, result.clone().ok()?)));
+            Cluster::merge(local, responses.collect())
+        };
+        let mut results = poll_all(&online, connect);
+        let mut cluster = merge(&results);
+        // A node that the controller does not hear may still lead. It is polled only then, because a dead
+        // machine costs a timeout.
+        if cluster.unavailable > 0 && !offline.is_empty() {
+            results.extend(poll_all(&offline, connect));
+            cluster = merge(&results);
+        }
         for node in &mut cluster.nodes {
             let error = results.get(&node.node).and_then(|result| result.as_ref().err());
             node.refusal = error
