@@ -20,8 +20,9 @@ fn record<B: IoBackend>(replica: &dyn RaftReplica<B>) {
     if !replica.log().has_diverged.replace(true) {
         let name = replica.name();
         tracing::error!(topic = %name.topic(), partition = name.partition(),
-            "this replica has committed records that its leader lacks, and stays outside the ISR; see \"An \
-             old copy of a node\" in docs/recovery.md");
+            "this replica has committed records that its leader lacks; a majority that agrees elects another \
+             leader, and `flumen cluster check` names the node that differs; see \"An old copy of a node\" in \
+             docs/recovery.md");
     }
 }
 

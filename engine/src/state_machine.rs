@@ -114,6 +114,11 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
         self.log.has_diverged.get()
     }
 
+    /// Whether a majority of the replicas follows another history than this one.
+    pub fn is_outvoted(&self) -> bool {
+        self.driver.borrow().as_ref().is_some_and(Driver::is_outvoted)
+    }
+
     /// Whether the log is corrupt. The state then ends at the corruption, and nothing more is committed.
     pub fn is_corrupt(&self) -> bool {
         self.driver.borrow().is_none()

@@ -5,6 +5,7 @@
 use crate::core_message::{Channels, CoreMessage};
 use crate::core_shards::CoreShards;
 use crate::directory::start_counts::keep_counting;
+use crate::directory::superblock_watch::watch_superblock;
 use crate::directory::{DataDirectory, claim_directory, open_claimed};
 use crate::kafka::KafkaListeners;
 use crate::membership::{Membership, forward_proposals};
@@ -174,6 +175,8 @@ async fn serve<B: IoBackend>(
         acceptor.only_for_recovery(startup).await?;
     }
     drop(backend.spawn(retention.run()));
+    let data = context.config.data.to_path_buf();
+    drop(backend.spawn(watch_superblock(backend.clone(), data, Rc::downgrade(&first_shard))));
     drop(backend.spawn(run_queue_trimmer(
         backend.clone(),
         router.clone(),

@@ -113,7 +113,9 @@ impl<B: IoBackend> CoreShards<B> {
             && !is_new
             && self.first_shard().view().nodes().len() > 1
         {
-            check.wait_for_confirmation(peers.roster()).await;
+            let controller = self.first_shard().controller();
+            let has_diverged = || controller.as_ref().is_some_and(|one| one.metadata.has_diverged());
+            check.wait_for_confirmation(peers.roster(), has_diverged).await;
         }
     }
 

@@ -8,6 +8,7 @@ mod expand;
 mod paths;
 mod replace_drive;
 pub(crate) mod start_counts;
+pub(crate) mod superblock_watch;
 
 pub use drive_records::DriveRecords;
 pub use expand::{Expansion, expand};
@@ -168,8 +169,10 @@ pub(crate) async fn open_claimed<B: IoBackend>(
             format(backend, config, String::new(), create).await?
         }
     };
+    // An operator may delete `lock` as stale, and a second process would then lock a new file.
+    let second_lock = lock_file(backend, data, "super.B").await?;
     let mut locks = drives::open(backend, data.all(), &superblock).await?;
-    locks.push(lock);
+    locks.extend([second_lock, lock]);
     drive_ids::refuse_old(backend, data.all()).await?;
     start_counts::count_start(backend, data.all()).await?;
     label::restore(backend, config, &mut superblock, progress).await?;
@@ -199,7 +202,11 @@ fn no_node(data: &Path, is_partly_formatted: bool) -> Error {
 /// # Errors
 /// [`Code::Busy`] if another process holds the lock.
 pub(crate) async fn lock<B: IoBackend>(backend: &B, data: &Path) -> Result<Lock> {
-    let path = data.join("lock");
+    lock_file(backend, data, "lock").await
+}
+
+async fn lock_file<B: IoBackend>(backend: &B, data: &Path, name: &str) -> Result<Lock> {
+    let path = data.join(name);
     backend.lock(&path).await.map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => Error::new(
             Code::Busy,

@@ -4,12 +4,13 @@
 //! learn each other's current address. The response also tells a copy of a node that it is one.
 
 mod inquirer;
+mod moves;
 
 pub(crate) use inquirer::Inquirer;
 
 use crate::addresses::try_each;
 use crate::cluster::ClusterConfig;
-use crate::old_copies::{Evidence, Notice, OldCopyCheck, StopReason};
+use crate::old_copies::{Evidence, OldCopyCheck, StopReason};
 use crate::peers::PeerLinks;
 use bytes::Bytes;
 use flumen_engine::Shard;
@@ -31,8 +32,6 @@ const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const LOG_EVERY_ATTEMPTS: usize = 40;
 /// The status names a copy that has stopped for this long.
 const STOPPED_COPY_WARNING_TIME: Duration = Duration::from_secs(3600);
-/// A running node repeats its notice each second.
-const REPEATED_WARNING_TIME: Duration = Duration::from_secs(5);
 
 /// The members of a cluster, as one node knows them.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default)]
@@ -104,9 +103,9 @@ pub(crate) struct InquiryHandler<B: IoBackend> {
 
 impl<B: IoBackend> InquiryHandler<B> {
     pub(crate) async fn handle(self: Rc<Self>, identity: Identity, request: Bytes) -> Vec<u8> {
-        let response = match (rkyv::from_bytes::<Address, Failure>(&request), Notice::of(&request)) {
+        let response = match (rkyv::from_bytes::<Address, Failure>(&request), StopReason::of(&request)) {
             (Ok(address), None) => self.admit(identity, address).await,
-            (Ok(address), Some(notice)) => Ok(self.warn_of(notice, identity, &address)),
+            (Ok(address), Some(reason)) => Ok(self.take_notice(reason, identity, &address)),
             (Err(failure), _) => Err(unreadable(failure)),
         };
         let response = rkyv::to_bytes::<Failure>(&response.unwrap_or_else(InquiryResponse::Refused))
@@ -114,37 +113,26 @@ impl<B: IoBackend> InquiryHandler<B> {
         self.old_copies.evidence_for(identity.node.unwrap_or_default()).prepend_to(&response)
     }
 
-    /// Adds a member's notice to this node's status.
-    fn warn_of(&self, notice: Notice, identity: Identity, at: &Address) -> InquiryResponse {
+    /// Names a copy that stops in this node's log and status.
+    fn take_notice(&self, reason: StopReason, identity: Identity, at: &Address) -> InquiryResponse {
         let response = InquiryResponse::Nodes(MemberList::default());
         let Some((shard, node)) = self.shard.upgrade().zip(identity.node) else { return response };
-        let has_stopped_on = |what: &str| {
-            let (host, port) = (&at.host, at.port);
-            format!("was started at {host}:{port} on {what} within the last hour, and has stopped there")
+        self.old_copies.on_notice(node, reason);
+        let directory = match reason {
+            StopReason::Outdated => "an old copy of its directory",
+            StopReason::Duplicate => "a copy of the directory on which it already runs",
+            StopReason::Replaced => "a directory that the cluster has replaced",
+            StopReason::Superseded => "a directory whose copy had taken over",
+            StopReason::Diverged => "a directory with another history than the cluster",
         };
-        let event = match notice {
-            Notice::Stops(StopReason::Outdated) => has_stopped_on("an old copy of its directory"),
-            Notice::Stops(StopReason::Duplicate) => {
-                has_stopped_on("a copy of the directory on which it already runs")
-            }
-            Notice::Stops(StopReason::Replaced) => {
-                has_stopped_on("a directory that the cluster has replaced")
-            }
-            Notice::HasDiverged => {
-                "runs with another history than the cluster, and may have the only copy of records".to_owned()
-            }
-        };
+        let (host, port) = (&at.host, at.port);
         let warning = format!(
-            "node {node} {event}: keep that directory, and see \"An old copy of a node\" in docs/recovery.md"
+            "node {node} has run at {host}:{port} on {directory} within the last hour, and has stopped there: keep \
+             that directory, and see \"An old copy of a node\" in docs/recovery.md"
         );
-        let (subject, time) = match notice {
-            Notice::Stops(_) => {
-                tracing::warn!("{warning}");
-                (format!("copy of node {node}"), STOPPED_COPY_WARNING_TIME)
-            }
-            Notice::HasDiverged => (format!("history of node {node}"), REPEATED_WARNING_TIME),
-        };
-        shard.warnings().set(&subject, warning, Some(shard.backend().now().plus(time)));
+        tracing::warn!("{warning}");
+        let until = shard.backend().now().plus(STOPPED_COPY_WARNING_TIME);
+        shard.warnings().set(&format!("copy of node {node}"), warning, Some(until));
         response
     }
 
@@ -164,7 +152,7 @@ impl<B: IoBackend> InquiryHandler<B> {
         if !view.is_cluster() || view.node(shard.node()).is_none_or(|own| own.peer_address().is_none()) {
             return Err(Error::new(Code::NotReady, "the node at that address is still starting"));
         }
-        let has_new_address = view.node(id).is_some_and(|node| {
+        let has_new_address = view.node(id).filter(|_| id != shard.node()).is_some_and(|node| {
             node.directory == identity.directory && node.offline && node.peer_address() != Some(&address)
         });
         let member = Member {

@@ -6,7 +6,7 @@ mod evidence;
 mod positions;
 mod recent;
 
-pub(crate) use evidence::{Evidence, Notice, StopReason};
+pub(crate) use evidence::{Evidence, StopReason};
 
 use crate::assembly::NodeContext;
 use crate::directory::{DriveRecords, drive_ids};
@@ -36,6 +36,8 @@ const SAVE_DELAY: Duration = Duration::from_secs(60);
 /// A start waits this long to reach a node that exchanges positions, and then this long for its confirmation.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(300);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// An election, and the proof that its winner has a majority, take less than this.
+const DIVERGENCE_TIMEOUT: Duration = Duration::from_secs(8);
 /// A drive that hangs must not prevent the stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A process that was seen longer ago may have stopped.
@@ -84,6 +86,10 @@ pub(crate) struct OldCopyCheck<B: IoBackend> {
     is_answered: Cell<bool>,
     /// An inquiry has shown that this process must stop.
     is_rejected: Cell<bool>,
+    /// This process is asking a possible copy whether it serves, and stops if it does.
+    is_yielding: Cell<bool>,
+    /// The current positions must be saved without the usual delay.
+    is_save_due: Cell<bool>,
 }
 
 impl<B: IoBackend> OldCopyCheck<B> {
@@ -103,6 +109,8 @@ impl<B: IoBackend> OldCopyCheck<B> {
             running: RefCell::default(),
             is_answered: Cell::new(false),
             is_rejected: Cell::new(false),
+            is_yielding: Cell::new(false),
+            is_save_due: Cell::new(false),
         });
         drop(backend.spawn(check.clone().run()));
         check
@@ -135,9 +143,18 @@ impl<B: IoBackend> OldCopyCheck<B> {
     /// Records that the sender of a heartbeat has run at some time. The heartbeat itself may be much older than
     /// its arrival.
     pub(crate) fn note_running(&self, node: NodeId, message: &[u8], at: Mono) {
-        self.running
-            .borrow_mut()
-            .extend(PositionExchange::start_of(message).map(|start| (node, (start, at))));
+        let mut exchange = self.exchange.borrow_mut();
+        let start = PositionExchange::start_of(message);
+        let Some(start) = start.filter(|start| !exchange.superseded(node).contains(start)) else { return };
+        let mut running = self.running.borrow_mut();
+        match running.get(&node) {
+            // A late heartbeat of an earlier process.
+            Some(&(_, seen_at)) if at <= seen_at => return,
+            // A process reports positions only if it lacks none that this node remembers, so it is a successor.
+            Some(&(previous, _)) if previous != start && previous != 0 => exchange.supersede(node, previous),
+            _ => {}
+        }
+        running.insert(node, (start, at));
     }
 
     /// Whether a process exchanges heartbeats under a node id now.
@@ -151,30 +168,59 @@ impl<B: IoBackend> OldCopyCheck<B> {
             start,
             seen_ms_ago: self.backend.now().since(at).as_millis() as u64 + 1,
         });
-        Evidence { positions: self.exchange.borrow().evidence_for(node), running }
+        let exchange = self.exchange.borrow();
+        let is_serving = self.is_confirmed() && !self.must_stop() && !self.is_yielding.get();
+        Evidence {
+            positions: exchange.evidence_for(node),
+            running,
+            superseded: exchange.superseded(node).to_vec(),
+            serving: is_serving.then(|| self.start_id.get()),
+        }
     }
 
-    /// Whether a response to an inquiry, sent at `sent_at`, shows another process on a copy of this directory.
-    /// That one has run after this one's start, so it is not this one's predecessor.
-    pub(crate) fn shows_duplicate(&self, evidence: &Evidence, sent_at: Mono) -> bool {
-        let within = sent_at.since(self.started_at).min(RUNNING_WITHIN);
-        self.drive_ids.get().is_some() && evidence.shows_other_process(self.start_id.get(), within)
-    }
-
-    /// Takes the response to an inquiry, and returns whether this process must stop.
+    /// Takes the response to an inquiry that was sent at `sent_at`, and returns whether this process must stop.
     pub(crate) fn judge(&self, evidence: &Evidence, sent_at: Mono) -> Option<StopReason> {
-        if self.drive_ids.get().is_none() || self.is_confirmed() {
-            return None;
+        self.drive_ids.get()?;
+        if self.is_confirmed() {
+            return evidence.superseded.contains(&self.start_id.get()).then_some(StopReason::Superseded);
         }
         self.exchange.borrow_mut().receive_evidence(&evidence.positions);
         if self.is_outdated() {
             return Some(StopReason::Outdated);
         }
-        if self.shows_duplicate(evidence, sent_at) {
+        // A process that has run after this one's start is not this one's predecessor.
+        let within = sent_at.since(self.started_at).min(RUNNING_WITHIN);
+        if evidence.shows_other_process(self.start_id.get(), within) {
             return Some(StopReason::Duplicate);
         }
         self.is_answered.set(true);
         None
+    }
+
+    /// Whether this process must yield to the one that responds to `inquiry` under the same node id. Two copies
+    /// never yield to each other: while one waits for a response, it tells the other that it does not serve.
+    pub(crate) async fn must_yield_to(&self, inquiry: impl Future<Output = Option<Evidence>>) -> bool {
+        if self.is_yielding.replace(true) {
+            return false;
+        }
+        let serving = inquiry.await.and_then(|evidence| evidence.serving);
+        // A predecessor stops by itself, once a node tells it that it is superseded.
+        let must_yield = serving.is_some_and(|start| !self.exchange.borrow().descends_from(start));
+        self.is_yielding.set(must_yield);
+        must_yield
+    }
+
+    /// Takes the notice of a process that stops.
+    pub(crate) fn on_notice(&self, node: NodeId, reason: StopReason) {
+        if reason != StopReason::Superseded {
+            self.exchange.borrow_mut().forget_superseded(node);
+        }
+    }
+
+    /// Saves the other nodes' current positions, which would otherwise refuse a copy only after [`SAVE_DELAY`].
+    pub(crate) fn save_now(&self) {
+        self.is_save_due.set(true);
+        self.wake.notify_one();
     }
 
     /// Keeps the start from completing. Returns false if an earlier call has done that.
@@ -206,15 +252,19 @@ impl<B: IoBackend> OldCopyCheck<B> {
     }
 
     /// Delays the start, so that a sole replica on an old copy acknowledges nothing.
-    pub(crate) async fn wait_for_confirmation(&self, roster: &Roster) {
+    /// It also waits while the metadata conflicts with its leader's: a majority soon agrees, or the node stops.
+    pub(crate) async fn wait_for_confirmation(&self, roster: &Roster, has_diverged: impl Fn() -> bool) {
         let has_contact = || {
             roster.peers().into_iter().filter_map(|node| roster.features_of(node)).any(exchanges_positions)
         };
         let began = self.backend.now();
         let until = || began.plus(if has_contact() { CONFIRMATION_TIMEOUT } else { CONTACT_TIMEOUT });
-        while (self.must_stop() || (!self.is_confirmed() && self.backend.now() < until()))
-            && !self.context.handle.is_stopped()
-        {
+        let is_undecided = || {
+            let now = self.backend.now();
+            (!self.is_confirmed() && now < until())
+                || (has_diverged() && now.since(began) < DIVERGENCE_TIMEOUT)
+        };
+        while (self.must_stop() || is_undecided()) && !self.context.handle.is_stopped() {
             self.backend.sleep(POLL_INTERVAL).await;
         }
     }
@@ -310,8 +360,9 @@ impl<B: IoBackend> OldCopyCheck<B> {
         let mut is_last = false;
         while !is_last && !self.is_outdated() {
             let earlier = self.exchange.borrow().save();
-            is_last = timeout(&self.backend, SAVE_DELAY, self.wake.notified()).await.is_ok();
-            let next = if is_last { self.exchange.borrow().save() } else { earlier };
+            let is_woken = timeout(&self.backend, SAVE_DELAY, self.wake.notified()).await.is_ok();
+            is_last = is_woken && !self.is_save_due.take();
+            let next = if is_woken { self.exchange.borrow().save() } else { earlier };
             // The shards report a full or failing drive.
             if next != saved
                 && !self.is_outdated()

@@ -141,6 +141,11 @@ impl Driver {
         HistoryCheck::Diverged
     }
 
+    /// Whether a leader with another history has kept its majority for several election timeouts.
+    pub fn is_outvoted(&self) -> bool {
+        self.history.is_outvoted
+    }
+
     /// Compares a member's history again, because it may have restarted on another directory.
     pub fn forget_conflict(&mut self, id: ReplicaId) {
         self.history.conflicts.retain(|known| known.id != id);

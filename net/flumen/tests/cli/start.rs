@@ -36,6 +36,10 @@ fn a_second_node_on_the_same_directory_is_refused_and_the_first_keeps_running() 
     let err = String::from_utf8_lossy(&second.stderr);
     assert!(err.contains("error: another node runs on"), "{err}");
     assert!(second.stdout.is_empty());
+    // An operator takes the lock file for a stale one.
+    std::fs::remove_file(directory.path().join("lock")).unwrap();
+    let third = start_command(directory.path(), "127.0.0.1:0").output().unwrap();
+    assert_eq!(third.status.code(), Some(75), "{}", output_text(&third));
     first.ok(&["status"]);
 }
 

@@ -1,9 +1,11 @@
 //! A member's side of membership inquiries: when it sends them, and when their responses stop it.
 
+use super::moves::MoveWatch;
 use super::{Answer, InquiryResponse, ListedNode, MemberList, inquiry_of, is_removed_or_lost, send_inquiry};
+use crate::addresses::try_each;
 use crate::assembly::NodeContext;
 use crate::cluster::ClusterConfig;
-use crate::old_copies::{Notice, OldCopyCheck, StopReason};
+use crate::old_copies::{Evidence, OldCopyCheck, StopReason};
 use crate::peers::PeerLinks;
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Address, MetadataView};
@@ -11,7 +13,7 @@ use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::{Code, Error, RaftGroupId};
 use flumen_peers::inquire;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -25,8 +27,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const PROBES: usize = 15;
 /// A copy that stops waits this long to tell another node why.
 const NOTICE_TIMEOUT: Duration = Duration::from_millis(300);
-/// A copy that has taken over the node's address stops within this time, if any node knows that it is old.
-const TAKEOVER_TIME: Duration = Duration::from_millis(900);
+/// A node waits this long for a possible copy of itself to respond.
+const COPY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends inquiries whenever this node's member list may be stale. Stops the node if it is no longer a member.
 pub(crate) struct Inquirer<B: IoBackend> {
@@ -38,8 +40,6 @@ pub(crate) struct Inquirer<B: IoBackend> {
     /// responds there.
     hints: RefCell<Vec<Address>>,
     old_copies: Rc<OldCopyCheck<B>>,
-    /// When a response first showed that another copy has taken over this node's address.
-    superseded_at: Cell<Option<Mono>>,
 }
 
 impl<B: IoBackend> Inquirer<B> {
@@ -57,7 +57,6 @@ impl<B: IoBackend> Inquirer<B> {
             shard: Rc::downgrade(shard),
             hints: RefCell::default(),
             old_copies: old_copies.clone(),
-            superseded_at: Cell::new(None),
         })
     }
 
@@ -66,6 +65,7 @@ impl<B: IoBackend> Inquirer<B> {
         let Some(cluster) = &self.context.config.cluster else { return };
         drop(self.backend.spawn(self.clone().probe()));
         let mut sent = 0;
+        let mut moves = MoveWatch::default();
         for turn in 0.. {
             let Some(shard) = self.shard.upgrade().filter(|_| !self.context.handle.is_stopped()) else {
                 return;
@@ -75,35 +75,57 @@ impl<B: IoBackend> Inquirer<B> {
                 return self.stop(self.removed());
             }
             let targets = self.targets(cluster, &shard, &view, turn);
-            if shard.controller().is_some_and(|controller| controller.metadata.has_diverged()) {
-                for address in &targets {
-                    drop(self.backend.spawn(self.clone().send_notice(*address, Notice::HasDiverged)));
-                }
-            }
+            let is_outvoted = shard.controller().is_some_and(|controller| controller.metadata.is_outvoted());
             drop(shard);
+            if is_outvoted {
+                // Its topics may have the Raft group ids of other topics, whose records its clients would get.
+                return self.stop_as_copy(&self.peer_addresses(), StopReason::Diverged).await;
+            }
+            if moves.has_recent_move(&view) {
+                // The old machine may boot together with the others, as after a power failure.
+                self.old_copies.save_now();
+            }
             if !targets.is_empty() {
                 // In the background: an old address may drop packets, and must not delay the other
                 // candidates.
                 drop(self.backend.spawn(self.clone().inquire(targets[sent % targets.len()], view)));
                 sent += 1;
             }
+            let began = self.backend.now();
             self.backend.sleep(INQUIRY_INTERVAL).await;
+            if self.backend.now().since(began) > 2 * INQUIRY_INTERVAL {
+                // The process was frozen, and a copy may have taken over.
+                self.inquire_all();
+            }
         }
     }
 
     /// Asks all other nodes, until heartbeats confirm this process. Only one of two copies gets those.
     async fn probe(self: Rc<Self>) {
         for _ in 0..PROBES {
-            let view = self.shard.upgrade().and_then(|shard| Some(shard.controller()?.view()));
-            let is_over = self.old_copies.is_confirmed() || self.context.handle.is_stopped();
-            let Some(view) = view.filter(|_| !is_over) else { return };
-            let roster = self.peers.roster();
-            let members = roster.peers().into_iter().filter_map(|node| roster.member(node));
-            for address in members.flat_map(|member| member.addresses) {
-                drop(self.backend.spawn(self.clone().inquire(address, view.clone())));
+            if self.old_copies.is_confirmed() || self.context.handle.is_stopped() {
+                return;
             }
+            self.inquire_all();
             self.backend.sleep(PROBE_INTERVAL).await;
         }
+    }
+
+    fn inquire_all(self: &Rc<Self>) {
+        let Some(view) = self.view() else { return };
+        for address in self.peer_addresses() {
+            drop(self.backend.spawn(self.clone().inquire(address, view.clone())));
+        }
+    }
+
+    fn view(&self) -> Option<MetadataView> {
+        Some(self.shard.upgrade()?.controller()?.view())
+    }
+
+    fn peer_addresses(&self) -> Vec<SocketAddr> {
+        let roster = self.peers.roster();
+        let members = roster.peers().into_iter().filter_map(|node| roster.member(node));
+        members.flat_map(|member| member.addresses).collect()
     }
 
     /// The addresses to which an inquiry should be sent now.
@@ -143,8 +165,8 @@ impl<B: IoBackend> Inquirer<B> {
         let Ok(answer) = send_inquiry(&self.backend, cluster, self.peers.roster(), address).await else {
             return;
         };
-        if let Some(reason) = self.judge(cluster, &answer, sent_at) {
-            return self.stop_as_copy(address, reason).await;
+        if let Some(reason) = self.judge(cluster, &answer, sent_at).await {
+            return self.stop_as_copy(&[address], reason).await;
         }
         let Answer { identity, response, .. } = answer;
         let reached = Address { host: address.ip().to_string(), port: address.port() };
@@ -178,16 +200,16 @@ impl<B: IoBackend> Inquirer<B> {
     }
 
     /// Whether a response proves that the cluster knows another copy of this node.
-    fn judge(&self, cluster: &ClusterConfig, answer: &Answer, sent_at: Mono) -> Option<StopReason> {
+    async fn judge(&self, cluster: &ClusterConfig, answer: &Answer, sent_at: Mono) -> Option<StopReason> {
         let me = self.peers.roster().me();
         if answer.identity.cluster != me.cluster {
             return None;
         }
         // Metadata from before this directory joined would list its predecessor.
-        let view = self.shard.upgrade()?.controller()?.view();
+        let view = self.view()?;
         let own = view.node(me.node?).filter(|own| own.directory == me.directory)?;
         let listed = match &answer.response {
-            InquiryResponse::Nodes(list) if list.version > view.version() => {
+            InquiryResponse::Nodes(list) if list.version >= view.version() => {
                 list.nodes.iter().find(|listed| listed.node == own.id)
             }
             _ => None,
@@ -195,25 +217,34 @@ impl<B: IoBackend> Inquirer<B> {
         if listed.is_some_and(|listed| listed.directory != me.directory) {
             return Some(StopReason::Replaced);
         }
-        let evidence = answer.evidence.as_ref()?;
-        if !self.old_copies.is_confirmed() {
-            return self.old_copies.judge(evidence, sent_at);
+        if let Some(reason) = self.old_copies.judge(answer.evidence.as_ref()?, sent_at) {
+            return Some(reason);
         }
-        // This process was cut off or frozen, and a copy has announced another address meanwhile.
-        let is_superseded = own.peer_address() == Some(&cluster.own_address())
-            && listed.is_some_and(|listed| listed.address.as_ref() != own.peer_address())
-            && self.old_copies.shows_duplicate(evidence, sent_at);
-        let since = is_superseded.then(|| self.superseded_at.get().unwrap_or(self.backend.now()));
-        self.superseded_at.set(since);
-        since.filter(|since| sent_at.since(*since) >= TAKEOVER_TIME).map(|_| StopReason::Duplicate)
+        // Two copies that start together can each be confirmed by another node. The one that is not listed yields.
+        let elsewhere = listed?.address.as_ref().filter(|address| **address != cluster.own_address())?;
+        let must_yield = self.old_copies.is_confirmed()
+            && self.old_copies.must_yield_to(self.inquire_copy(cluster, elsewhere)).await;
+        must_yield.then_some(StopReason::Duplicate)
     }
 
-    /// Tells the node at an address why this process stops, and stops it. Nothing is deleted.
-    async fn stop_as_copy(self: Rc<Self>, address: SocketAddr, reason: StopReason) {
+    /// The response of a process at an address, if it has this node's identity.
+    async fn inquire_copy(&self, cluster: &ClusterConfig, at: &Address) -> Option<Evidence> {
+        let roster = self.peers.roster();
+        let inquiry = try_each(&*cluster.resolver, at, async |address| {
+            send_inquiry(&self.backend, cluster, roster, address).await
+        });
+        let answer = timeout(&self.backend, COPY_TIMEOUT, inquiry).await.ok()?.ok()?;
+        answer.evidence.filter(|_| answer.identity.directory == roster.me().directory)
+    }
+
+    /// Tells other nodes why this process stops, and stops it. Nothing is deleted.
+    async fn stop_as_copy(&self, addresses: &[SocketAddr], reason: StopReason) {
         if !self.old_copies.reject() {
             return;
         }
-        self.clone().send_notice(address, Notice::Stops(reason)).await;
+        for address in addresses {
+            self.send_notice(*address, reason).await;
+        }
         let me = self.peers.roster().me().node.unwrap_or_default();
         let data = self.context.config.data.display();
         match reason {
@@ -227,12 +258,21 @@ impl<B: IoBackend> Inquirer<B> {
                  This one may have the only copy of records: see \"Get records from a replaced disk\" in \
                  docs/recovery.md"
             )),
+            StopReason::Superseded => self.stop(format!(
+                "a copy of {data} has taken over node {me} while this process was frozen or cut off; keep this \
+                 directory, whose sole replicas may have records that the cluster lacks, and see \"An old copy of \
+                 a node\" in docs/recovery.md"
+            )),
+            StopReason::Diverged => self.stop(format!(
+                "{data} has another history than the majority of the cluster, and may have the only copy of \
+                 acknowledged records; keep it, and see \"An old copy of a node\" in docs/recovery.md"
+            )),
         }
     }
 
-    async fn send_notice(self: Rc<Self>, address: SocketAddr, notice: Notice) {
+    async fn send_notice(&self, address: SocketAddr, reason: StopReason) {
         let Some(cluster) = &self.context.config.cluster else { return };
-        let request = notice.prepend_to(&inquiry_of(cluster));
+        let request = reason.prepend_to(&inquiry_of(cluster));
         let sent = inquire(&self.backend, self.peers.roster(), address, &request);
         let _ = timeout(&self.backend, NOTICE_TIMEOUT, sent).await;
     }

@@ -16,6 +16,10 @@ pub(crate) struct Evidence {
     /// The journal positions that it remembers, encoded as in a heartbeat.
     pub(super) positions: Vec<u8>,
     pub(super) running: Option<RunningProcess>,
+    /// The start ids of the processes that a later one has replaced.
+    pub(super) superseded: Vec<u32>,
+    /// The responder's own start id, if it is confirmed and is not about to stop. Only its copies use that.
+    pub(super) serving: Option<u32>,
 }
 
 /// The process that exchanges heartbeats under a node id.
@@ -35,16 +39,7 @@ impl Evidence {
     }
 }
 
-/// What the sender of an inquiry reports about itself. It looks offline or healthy to the others, so their status
-/// would not show that.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Notice {
-    Stops(StopReason),
-    /// Its metadata has another history than the controller's.
-    HasDiverged,
-}
-
-/// Why a copy of a node stops.
+/// Why a copy of a node stops. It sends that with a last inquiry, because to the others it only looks offline.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopReason {
     /// The cluster has seen this directory in a later state.
@@ -53,6 +48,10 @@ pub(crate) enum StopReason {
     Duplicate,
     /// The metadata has given the node id to another directory.
     Replaced,
+    /// A copy of this directory has taken over while this process was frozen or cut off.
+    Superseded,
+    /// A majority follows metadata of another history.
+    Diverged,
 }
 
 impl Evidence {
@@ -66,13 +65,13 @@ impl Evidence {
     }
 }
 
-impl Notice {
+impl StopReason {
     pub(crate) fn prepend_to(self, request: &[u8]) -> Vec<u8> {
         prepend(&rkyv::to_bytes::<Failure>(&self).expect("serializing to memory cannot fail"), request)
     }
 
-    pub(crate) fn of(request: &[u8]) -> Option<Notice> {
-        rkyv::from_bytes::<Notice, Failure>(extension_of(request)?).ok()
+    pub(crate) fn of(request: &[u8]) -> Option<StopReason> {
+        rkyv::from_bytes::<StopReason, Failure>(extension_of(request)?).ok()
     }
 }
 
@@ -97,16 +96,16 @@ mod tests {
     fn a_reader_that_knows_no_extension_gets_the_same_message() {
         let address = Address { host: "a-host-with-a-long-name".to_owned(), port: 7 };
         let plain = rkyv::to_bytes::<Failure>(&address).unwrap();
-        let notice = Notice::Stops(StopReason::Replaced);
+        let notice = StopReason::Replaced;
         let extended = notice.prepend_to(&plain);
         assert_eq!(rkyv::from_bytes::<Address, Failure>(&extended).unwrap(), address);
-        assert_eq!((Notice::of(&extended), Notice::of(&plain)), (Some(notice), None));
+        assert_eq!((StopReason::of(&extended), StopReason::of(&plain)), (Some(notice), None));
     }
 
     #[test]
     fn a_cut_or_changed_extension_causes_no_panic() {
         let running = Some(RunningProcess { start: 3, seen_ms_ago: 40 });
-        let whole = Evidence { positions: vec![1, 2, 3], running }.prepend_to(&[]);
+        let whole = Evidence { positions: vec![1, 2, 3], running, ..Evidence::default() }.prepend_to(&[]);
         assert!(Evidence::of(&whole).unwrap().shows_other_process(4, Duration::from_millis(41)));
         for bit in 0..8 * whole.len() {
             let mut changed = whole.clone();

@@ -76,6 +76,8 @@ pub(super) struct PositionExchange {
     confirmed_by: BTreeSet<NodeId>,
     /// The nodes whose last heartbeat had positions, so that they need no reminder.
     reporting: BTreeSet<NodeId>,
+    /// By node: the starts of the processes that a later one has replaced here, the latest last.
+    superseded: BTreeMap<NodeId, Vec<u32>>,
     /// The shards that another node has seen in a later state.
     pub(super) outdated: BTreeSet<usize>,
     /// The shards that are behind another node's `recent` positions, until the caller has recorded that.
@@ -127,8 +129,10 @@ impl PositionExchange {
     }
 
     pub(super) fn receive(&mut self, node: NodeId, mut message: &[u8]) {
-        match take_list(&mut message).unwrap_or_default() {
+        match take_list::<Position>(&mut message).unwrap_or_default() {
             [] => self.expect_restart(node),
+            // A frozen process that resumes must not erase the evidence of its successor.
+            [first, ..] if self.superseded(node).contains(&first.start.get()) => return,
             theirs => {
                 theirs.clone_into(self.remembered.entry(node).or_default());
                 self.recent.remove(&node);
@@ -140,6 +144,30 @@ impl PositionExchange {
             self.behind_recent.extend(self.shards_behind(take_list(&mut message).unwrap_or_default()));
             self.confirmed_by.extend(self.outdated.is_empty().then_some(node));
         }
+    }
+
+    /// Records that a later process has replaced one of a node.
+    pub(super) fn supersede(&mut self, node: NodeId, start: u32) {
+        let superseded = self.superseded.entry(node).or_default();
+        if superseded.len() == STARTS_KEPT {
+            superseded.remove(0);
+        }
+        superseded.push(start);
+    }
+
+    /// The starts of a node's processes that a later one has replaced.
+    pub(super) fn superseded(&self, node: NodeId) -> &[u32] {
+        self.superseded.get(&node).map_or(&[], Vec::as_slice)
+    }
+
+    /// Lets a node's earlier processes continue, because a later one has stopped as a copy.
+    pub(super) fn forget_superseded(&mut self, node: NodeId) {
+        self.superseded.remove(&node);
+    }
+
+    /// Whether this directory was in use at a start, the current one included.
+    pub(super) fn descends_from(&self, start: u32) -> bool {
+        self.starts.iter().flatten().any(|gap| gap.after.start == start)
     }
 
     /// What this node remembers of another, for an inquiry.

@@ -70,11 +70,13 @@ fn a_replica_of_another_history_is_reported_and_the_majority_keeps_serving() {
             let snapshots = nodes.cold_snapshots().await;
             nodes.start_all().await;
             nodes.write("t", first, "first").await;
+            nodes.create_filled("early", 3, 1).await;
             nodes.cold_snapshots().await;
             // Node 1 must not recognize the old copies, as if an operator had accepted them.
             nodes.machine(0).world().erase(nodes.config(0).data.join("peer-positions.state")).unwrap();
             (1..3).for_each(|node| nodes.start_on_copy(node, &snapshots[node]));
             nodes.write("t", second, "second").await;
+            nodes.create_filled("late", 2, 1).await;
             (1..3).for_each(|node| nodes.kill(node));
             nodes.start_all().await;
             nodes.backend.sleep(ms(10_000)).await;
@@ -82,10 +84,16 @@ fn a_replica_of_another_history_is_reported_and_the_majority_keeps_serving() {
             nodes.write("t", 1, "third").await;
             assert_eq!(nodes.count("t").await, second + 1);
             nodes.backend.sleep(ms(2_000)).await;
-            assert!(nodes.diverged(0).await > 0);
-            assert!(nodes.shard_status(1, 0).await.contains("node 1 runs with another history"));
             assert_eq!((nodes.diverged(1).await, nodes.diverged(2).await), (0, 0));
-            assert_eq!(Vec::from_iter(nodes.ends(0).await.into_values()), [Offset(first as u64)]);
+            assert!(nodes.final_error(0).await.contains("has another history"));
+            assert!(nodes.shard_status(1, 0).await.contains("a directory with another history"));
+
+            // The operator can still choose that history.
+            (1..3).for_each(|node| nodes.kill(node));
+            nodes.start(0);
+            nodes.backend.sleep(ms(12_000)).await;
+            nodes.recover(&[2, 3], true).await.unwrap();
+            assert_eq!((nodes.count("t").await, nodes.count("early").await), (first, 1));
         });
     }
 }

@@ -49,7 +49,7 @@ fn the_old_machine_of_a_moved_node_stops_and_the_status_names_it() {
         nodes.backend.sleep(ms(1_000)).await;
         nodes.start(2);
         assert!(nodes.refusal(2).await.contains("is an old copy"));
-        assert!(nodes.is_warned_of("node 3 was started at 10.0.0.3").await);
+        assert!(nodes.is_warned_of("node 3 has run at 10.0.0.3").await);
         nodes.backend.sleep(ms(5_000)).await;
         nodes.wait_ready().await;
         assert_eq!(nodes.count("one").await, 2);
@@ -63,7 +63,7 @@ fn a_clone_of_an_idle_running_node_stops_and_the_original_does_not() {
         nodes.backend.sleep(ms(10_000)).await;
         nodes.start_copy_of_third_node();
         nodes.refusal(3).await;
-        assert!(nodes.is_warned_of("node 3 was started at 10.0.0.4").await);
+        assert!(nodes.is_warned_of("node 3 has run at 10.0.0.4").await);
         nodes.backend.sleep(ms(5_000)).await;
         nodes.wait_ready().await;
         nodes.produce("one", 0, "v").await;
@@ -71,7 +71,7 @@ fn a_clone_of_an_idle_running_node_stops_and_the_original_does_not() {
 }
 
 #[test]
-fn a_frozen_node_that_resumes_after_its_move_stops() {
+fn a_node_that_was_cut_off_during_its_move_stops() {
     each(2, |nodes| async move {
         nodes.create_on_third_node().await;
         nodes.backend.sleep(ms(10_000)).await;
@@ -79,10 +79,73 @@ fn a_frozen_node_that_resumes_after_its_move_stops() {
         nodes.start_copy_of_third_node();
         nodes.backend.sleep(ms(15_000)).await;
         nodes.cluster.heal_links();
-        assert!(nodes.final_error(2).await.contains("already runs on another copy"));
+        assert!(nodes.final_error(2).await.contains("has taken over node 3"));
         nodes.backend.sleep(ms(5_000)).await;
         nodes.wait_ready().await;
         nodes.produce("one", 0, "v").await;
+    });
+}
+
+#[test]
+fn a_frozen_node_stops_as_soon_as_it_resumes_even_if_its_successor_is_down() {
+    for is_successor_down in [false, true] {
+        each(2, move |nodes| async move {
+            nodes.within.set(ms(10_000));
+            nodes.create_on_third_node().await;
+            nodes.backend.sleep(ms(10_000)).await;
+            let frozen = nodes.clone();
+            let pause = nodes.backend.spawn(async move { frozen.pause(2, ms(30_000)).await });
+            nodes.backend.sleep(ms(5_000)).await;
+            nodes.start_copy_of_third_node();
+            nodes.backend.sleep(ms(10_000)).await;
+            if is_successor_down {
+                nodes.kill(3);
+            }
+            pause.await;
+            let began = nodes.backend.now();
+            assert!(nodes.final_error(2).await.contains("has taken over node 3"));
+            assert!(nodes.backend.now().since(began) < ms(1_000));
+            if is_successor_down {
+                nodes.start(3);
+            }
+            nodes.wait_ready().await;
+            nodes.produce("one", 0, "v").await;
+        });
+    }
+}
+
+#[test]
+fn the_old_machine_stops_when_all_machines_boot_together_soon_after_a_move() {
+    for order in [[2, 0, 1, 3], [0, 1, 2, 3], [2, 3, 0, 1]] {
+        each(2, move |nodes| async move {
+            nodes.within.set(ms(10_000));
+            nodes.create_on_third_node().await;
+            nodes.stop(2).await;
+            nodes.start_copy_of_third_node();
+            nodes.wait_ready().await;
+            nodes.produce("one", 0, "v").await;
+            nodes.backend.sleep(ms(5_000)).await;
+            [0, 1, 3].into_iter().for_each(|node| nodes.lose_power(node));
+            for node in order {
+                nodes.start(node);
+                nodes.backend.sleep(ms(100)).await;
+            }
+            assert!(nodes.final_error(2).await.contains("is an old copy"));
+            nodes.backend.sleep(ms(5_000)).await;
+            nodes.wait_ready().await;
+            assert_eq!(nodes.count("one").await, 2);
+        });
+    }
+}
+
+#[test]
+fn a_deleted_superblock_is_reported_while_the_node_still_serves() {
+    each(1, |nodes| async move {
+        for name in ["super.A", "super.B"] {
+            nodes.machine(0).world().erase(nodes.config(0).data.join(name)).unwrap();
+        }
+        nodes.backend.sleep(ms(61_000)).await;
+        assert!(nodes.is_warned_of("cannot start again").await);
     });
 }
 
