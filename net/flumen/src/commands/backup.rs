@@ -305,7 +305,8 @@ fn print_notes(backup: &flumen_node::backup::BackupOutcome) {
     if backup.is_history_unproven {
         print::note(
             "note: only offsets and topic ids were compared with the earlier backup, so a return of the source \
-             to a disk snapshot may go unnoticed; see \"Backups of another history\" in docs/reference/durability.md",
+             to a disk snapshot may go unnoticed; if each run says so, run `flumen finalize`, and see \"Backups of \
+             another history\" in docs/reference/durability.md",
         );
     }
     for topic in &backup.deleted {
