@@ -15,7 +15,9 @@ const RECORDS: usize = 100;
 /// Each start begins a journal file, and the ring has eight.
 const RESTARTS_TO_CHECKPOINT: usize = 9;
 /// A position in a batch whose bytes are only in the segment.
-const CORRUPT_BYTE: u64 = 90_000;
+const CORRUPT_BYTE: u64 = 400_000;
+/// The first batches of a segment go through the journal, while its file is being created.
+const JOURNALED_BYTE: u64 = 90_000;
 
 impl Nodes {
     /// Creates the topic `t` on some nodes, and stops node 3. Returns its second segment file, which a start does
@@ -129,6 +131,8 @@ fn a_sole_replica_without_its_folder_can_be_repaired() {
     each(1, |nodes| async move {
         let file = nodes.stop_with_closed_segment(&[3]).await;
         nodes.machine(2).world().erase(file.parent().unwrap()).unwrap();
+        nodes.start(2);
+        nodes.wait_ready().await;
         let lost = nodes.repair_third_node().await as usize;
         nodes.produce("t", 0, "v").await;
         assert_eq!((nodes.corrupt_replicas_on(2).await, nodes.count("t").await), (0, RECORDS + 1 - lost));
@@ -203,6 +207,18 @@ fn a_reassignment_of_a_corrupt_sole_replica_ends_by_a_repair_or_a_cancellation()
             assert_eq!(nodes.replica_nodes("t").await, [if is_cancelled { 3 } else { 1 }]);
         });
     }
+}
+
+#[test]
+fn a_corrupt_sole_replica_whose_records_are_still_in_the_journal_moves_whole() {
+    each(1, |nodes| async move {
+        let file = nodes.stop_with_segment(&[3], 0).await;
+        nodes.machine(2).world().corrupt(&file, JOURNALED_BYTE, 1).unwrap();
+        nodes.start(2);
+        nodes.wait_ready().await;
+        nodes.run_operation(nodes.reassignment_of("t", &[1]).await).await;
+        assert_eq!((nodes.replica_nodes("t").await, nodes.count("t").await), (vec![1], RECORDS));
+    });
 }
 
 #[test]
