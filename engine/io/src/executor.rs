@@ -24,7 +24,8 @@ mod timers;
 mod transfer;
 mod wake;
 
-pub use crate::real::cores::{DsyncMethod, SPIN_ALWAYS, SPIN_DEDICATED, cpus_allowed};
+pub use crate::real::affinity::{confine_process, cpus_allowed, cpus_pinnable};
+pub use crate::real::cores::{DsyncMethod, SPIN_ALWAYS, SPIN_DEDICATED};
 pub use backend::CoreBackend;
 pub use buf::CoreBuf;
 pub use channel::{CoreReceiver, CoreRxHalf, CoreSender, CoreTxHalf};

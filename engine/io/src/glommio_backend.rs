@@ -13,7 +13,8 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use crate::real::cores::{DsyncMethod, SPIN_DEDICATED, cpus_allowed};
+pub use crate::real::affinity::cpus_allowed;
+pub use crate::real::cores::{DsyncMethod, SPIN_DEDICATED};
 pub use backend::GlommioBackend;
 pub use channel::{GlommioReceiver, GlommioRxHalf, GlommioSender, GlommioTxHalf};
 pub use file::{GlommioBuf, GlommioFile};

@@ -27,6 +27,7 @@ mod skip;
 pub mod traits;
 
 pub use real::compute::lower_priority;
+pub use real::file_owner::create_files_as;
 pub use traits::*;
 
 /// If neither io_uring backend can run here, a sentence for the operator that says why and what to allow.

@@ -3,6 +3,7 @@
 //! with use, and keeps its memory until its core has stopped and its last extent is dropped.
 
 use super::free_list::FreeList;
+use crate::real::numa;
 use crossbeam_queue::SegQueue;
 use std::alloc::{Layout, handle_alloc_error};
 use std::cell::RefCell;
@@ -111,6 +112,7 @@ impl Arena {
             self.free.put(std::mem::replace(&mut self.unused, start..start + len.max(REGION_BYTES)));
             self.ahead = start..start;
             advise(&self.unused, Advice::HugePages);
+            numa::prefer_local_node(&self.unused);
             self.shared.regions.push(region);
         }
         self.free.put(self.unused.start..self.unused.start + len);
@@ -206,6 +208,16 @@ mod tests {
         assert_eq!(std::iter::from_fn(take_reserved).count(), 2);
         let _later = Extent::allocate(2 * HUGE_PAGE_BYTES);
         assert_eq!(ARENA.with_borrow(|arena| arena.used_bytes), 3 * HUGE_PAGE_BYTES);
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "makes system calls")]
+    fn the_memory_prefers_the_numa_node_of_its_core() {
+        if numa::policy(None) != Some(libc::MPOL_DEFAULT) {
+            return crate::skip::skip("this process cannot choose a NUMA policy");
+        }
+        let extent = Extent::allocate(4096);
+        assert_eq!(numa::policy(Some(extent.range.start)), Some(libc::MPOL_PREFERRED));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The configuration of the cores.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
-    /// The CPU of each core, in order; a subset of [`super::cpus_allowed`].
+    /// The CPU of each core, in order; a subset of [`super::cpus_pinnable`].
     pub cpus: Vec<usize>,
     /// How long an idle core spins before it sleeps: [`super::SPIN_DEDICATED`] on a dedicated CPU, otherwise
     /// zero. At most 100 µs, or [`super::SPIN_ALWAYS`].

@@ -26,7 +26,7 @@ const PINS_PER_EXECUTOR: usize = 3;
 /// The configuration of the cores.
 #[derive(Clone, Debug)]
 pub struct GlommioConfig {
-    /// The CPU of each core, in order; a subset of [`super::cpus_allowed`].
+    /// The CPU of each core, in order; a subset of [`crate::executor::cpus_pinnable`].
     pub cpus: Vec<usize>,
     /// How long an idle core spins before it sleeps: [`super::SPIN_DEDICATED`] on a dedicated CPU, otherwise
     /// zero. At most 100 µs.

@@ -2,7 +2,7 @@
 
 use super::poller::Poller;
 use crate::executor::{self, Core, CoreBackend, CoreConfig, CoreRxHalf, CoreTxHalf, Helper, Reactor};
-use crate::real::cores;
+use crate::real::{affinity, cores};
 use crate::traits::{self, Machine};
 use std::future::Future;
 use std::io;
@@ -45,6 +45,6 @@ impl Machine for PlainMachine {
 fn core(core: traits::Core, config: &CoreConfig) -> io::Result<Rc<Core>> {
     let helper = Helper::start(&format!("helper-{}", core.0), HELPERS)?;
     let writer = Helper::start(&format!("writer-{}", core.0), 1)?;
-    cores::pin(config.cpus[core.0])?;
+    affinity::pin(config.cpus[core.0])?;
     Core::new(|event| Ok(Reactor::Plain(Rc::new(Poller::new(event, writer)?))), helper, config.spin)
 }

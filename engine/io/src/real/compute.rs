@@ -109,7 +109,7 @@ fn next(jobs: &Mutex<Receiver<Runnable>>) -> Option<Runnable> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::real::cores::{cpus_allowed, pin};
+    use crate::real::affinity::{cpus_allowed, pin};
     use futures_lite::future::block_on;
 
     #[test]

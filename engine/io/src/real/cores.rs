@@ -1,6 +1,7 @@
-//! Core threads: CPU affinity, a startup barrier so that no core runs until all have started, and abort on
-//! panic. Each backend provides the code that runs on a core.
+//! Core threads: a startup barrier so that no core runs until all have started, and abort on panic.
+//! Each backend provides the code that runs on a core.
 
+use super::affinity::cpus_pinnable;
 use super::memory;
 use crate::traits::Core;
 use std::cell::Cell;
@@ -29,35 +30,15 @@ pub enum DsyncMethod {
     WriteFlush,
 }
 
-/// The CPUs that this process may run on, in order.
-pub fn cpus_allowed() -> io::Result<Vec<usize>> {
-    // SAFETY: all zeros is a valid, empty CPU set.
-    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: the pointer and size describe `set`, which outlives the call.
-    let failed = unsafe { libc::sched_getaffinity(0, std::mem::size_of_val(&set), &mut set) };
-    if failed != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: all indexes are below the size of the set.
-    Ok((0..libc::CPU_SETSIZE as usize).filter(|cpu| unsafe { libc::CPU_ISSET(*cpu, &set) }).collect())
-}
-
-/// Pins the calling thread to a CPU from [`cpus_allowed`]. The `affinity` crate's own CPU count ignores the
-/// process's affinity mask.
-pub(crate) fn pin(cpu: usize) -> io::Result<()> {
-    affinity::set_thread_affinity([cpu])
-        .map_err(|e| io::Error::other(format!("failed to pin this thread to CPU {cpu}: {e}")))
-}
-
 /// Validates the core count, CPU list and spin time.
 pub(crate) fn check(cores: usize, cpus: &[usize], spin: Duration) -> io::Result<()> {
     let invalid = |message: String| Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     if cores == 0 || cores > cpus.len() {
         return invalid(format!("{cores} cores do not fit on the {} CPUs of the configuration", cpus.len()));
     }
-    let allowed = cpus_allowed()?;
-    if let Some(cpu) = cpus.iter().find(|cpu| !allowed.contains(cpu)) {
-        return invalid(format!("CPU {cpu} is not in this process's affinity mask {allowed:?}"));
+    let pinnable = cpus_pinnable()?;
+    if let Some(cpu) = cpus.iter().find(|cpu| !pinnable.contains(cpu)) {
+        return invalid(format!("CPU {cpu} is offline or outside this process's cpuset {pinnable:?}"));
     }
     if spin > SPIN_MAX && spin != SPIN_ALWAYS {
         return invalid(format!("a core may spin for {SPIN_MAX:?} at most, not {spin:?}"));

@@ -3,7 +3,7 @@
 use super::preflight::{preflight, ring};
 use super::ring::Ring;
 use crate::executor::{self, Core, CoreBackend, CoreConfig, CoreRxHalf, CoreTxHalf, Helper, Reactor};
-use crate::real::cores;
+use crate::real::{affinity, cores};
 use crate::traits::{self, Machine};
 use std::future::Future;
 use std::io;
@@ -43,7 +43,10 @@ impl Machine for RingMachine {
 /// Creates a core with an io_uring reactor on this thread.
 fn core(core: traits::Core, config: &CoreConfig) -> io::Result<Rc<Core>> {
     let helper = Helper::start(&format!("helper-{}", core.0), 1)?;
-    cores::pin(config.cpus[core.0])?;
+    let helper_cpus = affinity::own_set()?;
+    affinity::pin(config.cpus[core.0])?;
     let (uring, _) = ring()?;
+    // The kernel's workers of this ring run where its helper does. Without this, they may use any CPU.
+    let _ = uring.submitter().register_iowq_aff(&helper_cpus);
     Core::new(|event| Ok(Reactor::Ring(Rc::new(Ring::new(uring, event)))), helper, config.spin)
 }
