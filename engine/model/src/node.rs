@@ -14,6 +14,7 @@ pub mod keyless;
 pub mod latency;
 pub mod limits;
 pub mod live;
+pub mod placement;
 pub mod racks;
 pub mod shell;
 pub mod topic;

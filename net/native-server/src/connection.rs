@@ -13,6 +13,7 @@ use flumen_engine::activity::{Client, ClientActivity, ClientIdentity, ClientTraf
 use flumen_engine::{AckSink, Appended, Shard, Watcher};
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
+use flumen_model::node::placement::ShardPlacement;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_rpc::Router;
 use flumen_wire::node::FrameKind;
@@ -51,6 +52,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) fn new(
         transport: Transport<Self>,
         shard: Rc<Shard<B>>,
+        placement: Option<ShardPlacement>,
         router: Rc<Router<B>>,
         access: Access<B>,
         (version, features): (u16, u64),
@@ -61,6 +63,7 @@ impl<B: IoBackend> Connection<B> {
                 id: shard.backend().entropy(),
                 traffic: ClientTraffic::new(shard.backend().now()),
                 shard,
+                placement,
                 router,
                 access,
                 version,

@@ -5,6 +5,7 @@ use flumen_access::Access;
 use flumen_engine::Shard;
 use flumen_engine::activity::ClientTraffic;
 use flumen_io::IoBackend;
+use flumen_model::node::placement::ShardPlacement;
 use flumen_rpc::Router;
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -20,6 +21,7 @@ pub(crate) struct RequestContext<B: IoBackend> {
     pub(crate) id: u64,
     pub(crate) traffic: ClientTraffic,
     pub(crate) shard: Rc<Shard<B>>,
+    pub(crate) placement: Option<ShardPlacement>,
     pub(crate) router: Rc<Router<B>>,
     pub(crate) access: Access<B>,
     /// The negotiated protocol version.

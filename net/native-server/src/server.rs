@@ -9,13 +9,14 @@ use flumen_connection::{Connections, Transport};
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
+use flumen_model::node::placement::ShardPlacement;
 use flumen_rpc::Router;
 use flumen_wire::{HelloReply, HelloRequest, encode_reply};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The node's details in a Hello response.
+/// The node's details in a Hello response, and in the status.
 #[derive(Clone, Debug)]
 pub struct ServerStatus {
     /// The id of the node's data directory.
@@ -24,6 +25,8 @@ pub struct ServerStatus {
     pub shards: u16,
     /// The release, for display.
     pub version: &'static str,
+    /// Where this shard runs; `None` on a simulated machine.
+    pub placement: Option<ShardPlacement>,
 }
 
 /// Serves one shard's native connections.
@@ -82,7 +85,8 @@ impl<B: IoBackend> flumen_connection::Server<Connection<B>> for Server<B> {
         let shard = self.shard.clone();
         let router = self.router.clone();
         let access = Access::new(shard.clone(), session, self.quota_buckets.clone(), &hello.client_id);
-        let connection = Connection::new(transport, shard, router, access, (version, features));
+        let connection =
+            Connection::new(transport, shard, self.status.placement, router, access, (version, features));
         let reply = HelloReply {
             version,
             features,

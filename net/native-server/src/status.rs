@@ -3,11 +3,13 @@
 use flumen_access::NodeSecurity;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
+use flumen_model::node::placement::ShardPlacement;
 use flumen_rpc::Router;
 
 /// A shard's status as a JSON object.
 pub(crate) fn status_json<B: IoBackend>(
     shard: &Shard<B>,
+    placement: Option<ShardPlacement>,
     router: &Router<B>,
     security: Option<&NodeSecurity>,
 ) -> String {
@@ -44,6 +46,14 @@ pub(crate) fn status_json<B: IoBackend>(
         "disk_free_bytes": shard.activity().disk.map(|disk| disk.free_bytes),
         "batch_bytes_max": shard.limits().batch_bytes_max,
     });
+    if let Some(placement) = placement {
+        status["placement"] = serde_json::json!({
+            "cpu": placement.cpu,
+            "physical_core": placement.physical_core,
+            "numa_node": placement.numa_node,
+            "drive_numa_node": placement.drive_numa_node,
+        });
+    }
     for limit in shard.group_coordinator().into_iter().flat_map(|coordinator| coordinator.limit_usage()) {
         status["coordinator_limits"][limit.name] =
             serde_json::json!({ "used": limit.used, "max": limit.max, "reached": limit.is_reached });

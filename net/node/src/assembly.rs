@@ -175,8 +175,7 @@ async fn serve<B: IoBackend>(
         acceptor.only_for_recovery(startup).await?;
     }
     drop(backend.spawn(retention.run()));
-    let data = context.config.data.to_path_buf();
-    drop(backend.spawn(watch_superblock(backend.clone(), data, Rc::downgrade(&first_shard))));
+    drop(backend.spawn(watch_superblock(context.config.data.clone(), Rc::downgrade(&first_shard))));
     drop(backend.spawn(run_queue_trimmer(
         backend.clone(),
         router.clone(),
@@ -189,7 +188,7 @@ async fn serve<B: IoBackend>(
     let kafka = listeners.as_ref().map(KafkaListeners::addresses).unwrap_or_default();
     let listening = Listening { native: listener.local_addr(), kafka };
     membership.announce(backend, context, &core_shards, &listening).await;
-    ShardReporter::start(context, &superblock, &first_shard, router).await;
+    ShardReporter::start(context, &superblock, &first_shard, router, directory.is_new).await;
     context.observer.ready(listening);
     let shards = core_shards.shards();
     let last_count = keep_counting(backend, context.config.data.all());

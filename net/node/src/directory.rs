@@ -98,6 +98,9 @@ pub(crate) fn failed(action: &str, path: &Path, error: &io::Error) -> Error {
         io::ErrorKind::PermissionDenied => {
             "; the node's user must own the data directory and everything in it"
         }
+        io::ErrorKind::ReadOnlyFilesystem => {
+            "; check its mount, and under systemd run `sudo flumen service install`"
+        }
         _ => "",
     };
     Error::new(code_of(error), format!("{action} {}: {error}{hint}", path.display()))

@@ -52,6 +52,7 @@ use flumen_mirror::{NodeMirrors, SourceAccess};
 use flumen_model::Error;
 use flumen_model::node::limits::Limits;
 use flumen_model::node::live::NodeSettings;
+use flumen_model::node::placement::ShardPlacement;
 use flumen_model::node::topic::TopicSettings;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -126,6 +127,8 @@ pub struct Handle {
     mirrors: Arc<NodeMirrors>,
     store: Arc<NodeStore>,
     source_access: Option<Arc<dyn SourceAccess>>,
+    /// By shard. Empty on a simulated machine.
+    placement: Vec<ShardPlacement>,
 }
 
 /// Holds a core's latest report until it is collected.
@@ -149,6 +152,7 @@ impl Handle {
             mirrors: Arc::default(),
             store: Arc::default(),
             source_access: None,
+            placement: Vec::new(),
         }
     }
 
@@ -160,6 +164,11 @@ impl Handle {
     /// Lets the node use tiered storage.
     pub fn with_object_store(self, store: Box<dyn ObjectStore>) -> Handle {
         Handle { store: Arc::new(NodeStore::new(store)), ..self }
+    }
+
+    /// Lets the status show where each shard runs.
+    pub fn with_placement(self, placement: Vec<ShardPlacement>) -> Handle {
+        Handle { placement, ..self }
     }
 
     /// Requests a clean shutdown. Acked records are already durable, and queued ones are written.

@@ -32,6 +32,24 @@ impl ShardLayout {
         self.0.iter().max().map_or(1, |last| usize::from(*last) + 1)
     }
 
+    /// This layout with the `added` shards. Each directory gets one, and the rest go by free space: partitions
+    /// are spread evenly over shards, so the drives then fill at about the same time.
+    pub fn extended(&self, added: std::ops::Range<u16>, free_bytes: &[u64]) -> ShardLayout {
+        let mut table = self.0.clone();
+        table.resize(added.start.into(), 0);
+        let count = |index| table.iter().filter(|directory| usize::from(**directory) == index).count() as u64;
+        let mut counts = Vec::from_iter((0..free_bytes.len()).map(count));
+        table.resize_with(added.end.into(), || {
+            let claim = |index: &usize| {
+                if counts[*index] == 0 { u64::MAX } else { free_bytes[*index] / (counts[*index] + 1) }
+            };
+            let index = (0..counts.len()).rev().max_by_key(claim).unwrap_or(0);
+            counts[index] += 1;
+            index as u8
+        });
+        ShardLayout::of(&table)
+    }
+
     pub(super) fn encode(&self, block: &mut [u8]) {
         block[TABLE_START..][..self.0.len()].copy_from_slice(&self.0);
     }
@@ -47,24 +65,11 @@ impl Superblock {
         (0..self.shards).map(ShardId).filter(move |shard| self.layout.directory_of(*shard) == directory)
     }
 
-    /// This superblock with more shards. Each directory gets one, and the rest go by free space: partitions
-    /// are spread evenly over shards, so the drives then fill at about the same time.
+    /// This superblock with more shards, which [`ShardLayout::extended`] assigns to directories.
     pub fn with_shards(&self, shards: u16, free_bytes: &[u64]) -> Superblock {
-        let mut counts =
-            Vec::from_iter((0..free_bytes.len()).map(|index| self.shards_in(index).count() as u64));
-        let mut table = self.layout.0.clone();
-        table.resize(self.shards.into(), 0);
-        table.resize_with(shards.into(), || {
-            let claim = |index: &usize| {
-                if counts[*index] == 0 { u64::MAX } else { free_bytes[*index] / (counts[*index] + 1) }
-            };
-            let index = (0..counts.len()).rev().max_by_key(claim).unwrap_or(0);
-            counts[index] += 1;
-            index as u8
-        });
         Superblock {
             shards,
-            layout: ShardLayout::of(&table),
+            layout: self.layout.extended(self.shards..shards, free_bytes),
             features: self.features | Feature::ShardLayout.bit(),
             ..self.clone()
         }

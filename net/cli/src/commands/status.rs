@@ -1,5 +1,7 @@
 //! `flumen status`: a node's identity and the status of each of its shards.
 
+mod placement;
+
 use super::cluster::findings;
 use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, json_keys, label, units};
@@ -134,13 +136,14 @@ impl Status {
             }
         };
         format!(
-            "node {name} on {}, version {}\n{}, {}\n{}\n{table}{}",
+            "node {name} on {}, version {}\n{}, {}\n{}\n{table}{}{}",
             self.server,
             self.version,
             units::counted(self.topics as u64, "topic"),
             units::counted(self.partitions as u64, "partition"),
             findings(&self.problems, &self.warnings),
-            self.directories()
+            self.directories(),
+            placement::text(&self.shards)
         )
     }
 

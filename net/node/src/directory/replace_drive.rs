@@ -120,7 +120,7 @@ pub async fn fail_drive<B: IoBackend>(
     let (_lock, superblock) = lock_node(backend, data).await?;
     check_position(data, index, &superblock)?;
     if !can_run_without_drive(&superblock) {
-        let message = "this node cannot run without a drive, because its upgrade is not finalized; mount an \
+        let message = "this node cannot run without a drive, because its cluster is not finalized; mount an \
             empty drive, and run `flumen drive replace`";
         return Err(Error::new(Code::Unsupported, message));
     }

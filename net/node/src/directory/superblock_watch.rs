@@ -1,10 +1,10 @@
 //! The warning of a running node whose superblock was deleted. It still serves all its records, so a stop would
 //! only take them away.
 
+use super::DataPaths;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_log::superblock::Superblock;
-use std::path::PathBuf;
 use std::rc::Weak;
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const SUBJECT: &str = "superblock";
 
 /// Keeps the warning in the first shard's status, until that shard is gone.
-pub(crate) async fn watch_superblock<B: IoBackend>(backend: B, data: PathBuf, shard: Weak<Shard<B>>) {
+pub(crate) async fn watch_superblock<B: IoBackend>(data: DataPaths, shard: Weak<Shard<B>>) {
+    let Some(backend) = shard.upgrade().map(|shard| shard.backend().clone()) else { return };
     loop {
         backend.sleep(INTERVAL).await;
         let is_missing = matches!(Superblock::read(&backend, &data).await, Ok(None));
