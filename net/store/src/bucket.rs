@@ -27,7 +27,11 @@ const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 const NO_METADATA_SERVICE: &str = "http://127.0.0.1:0";
 /// The library's errors that name no remedy. They have no type of their own, and only the wording of a
 /// message depends on them.
-const ADVICE: [(&str, &str); 2] = [
+const ADVICE: [(&str, &str); 3] = [
+    (
+        "Read-only file system",
+        "; under systemd, list the folder in tiering.folders, run `sudo flumen service install`, and restart the node",
+    ),
     ("No CA certificates", "; install the package ca-certificates, or set SSL_CERT_FILE"),
     (
         "CaUsedAsEndEntity",
@@ -209,6 +213,11 @@ impl Bucket {
     }
 
     pub(crate) async fn put(self, key: String, parts: Vec<Bytes>) -> Result<()> {
+        if let Some(root) = self.root.clone() {
+            // The library would create a missing folder, on the disk that has the mount point of its share.
+            let found = blocking(move || std::fs::metadata(root)).await;
+            found.map_err(|cause| format!("{cause}; create or mount the directory"))?;
+        }
         self.store.put(&self.path(&key), parts.into_iter().collect()).await.map(drop).map_err(cause)
     }
 
