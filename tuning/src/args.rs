@@ -1,5 +1,6 @@
 //! The command-line arguments of `flumen tune`.
 
+use crate::check::NodeFacts;
 use crate::probe::Effort;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
@@ -119,10 +120,11 @@ pub struct RootArgs {
 Changes nothing. Exit codes: 0 nothing fails, 1 a warning and --strict, 3 a failure.
 
 Examples:
+  sudo flumen tune check
   flumen tune check --data /var/lib/flumen
   flumen --json tune check --data /var/lib/flumen > machine.json")]
 pub struct CheckArgs {
-    /// The node's configuration file, for `data`.
+    /// The node's configuration file [default: /etc/flumen/flumen.toml, if it exists].
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The data directory, whose filesystem and disks are checked. It need not exist yet. Can be repeated
@@ -135,6 +137,9 @@ pub struct CheckArgs {
     /// Read /proc and /sys below this directory instead of /, to check a copy from another machine.
     #[arg(long, value_name = "DIR", default_value = "/", value_parser = directory())]
     pub root: PathBuf,
+    /// What the configuration adds to the flags.
+    #[arg(skip)]
+    pub node: NodeFacts,
 }
 
 /// `flumen tune probe`
@@ -145,12 +150,17 @@ afterwards, and DIR/device-profile.toml. An unstable result does not replace a s
 Exit codes: 0 measured, 1 unstable and --strict, 74 the disk could not be measured.
 
 Examples:
+  sudo flumen tune probe
   flumen tune probe --data /var/lib/flumen
   flumen tune probe --data . --case-ms 50 --no-save")]
 pub struct ProbeArgs {
-    /// The directory whose disk is measured, and where the profile is saved.
+    /// The node's configuration file, for `data` [default: /etc/flumen/flumen.toml, if it exists].
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The directory whose disk is measured, and where the profile is saved [default: the first of `data` in the
+    /// configuration, or /var/lib/flumen].
     #[arg(long, value_name = "DIR")]
-    pub data: PathBuf,
+    pub data: Option<PathBuf>,
     /// The duration of each case in each round, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 400, value_parser = case_ms)]
     pub case_ms: u64,

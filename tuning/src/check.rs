@@ -9,13 +9,15 @@ mod limits;
 mod memory;
 pub(crate) mod net;
 pub(crate) mod pressure;
+mod service;
 
-use crate::device::{self, Disk, Mount};
+use crate::device::{self, Mount};
 use crate::item::{Item, Report, SCHEMA, Verdict};
 use crate::profile::{self, Fingerprint};
 use crate::root::Root;
+use crate::service::{ExpectedMounts, ServiceNeeds, UnitFiles};
 use flumen_model::node::shell::shell_word;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The free and total bytes of a filesystem, which are not available from `/proc` or `/sys`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,24 +58,56 @@ impl LiveFacts {
     }
 }
 
+/// The free space that a node needs on each of its drives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpaceNeeds {
+    /// With less, it rejects records.
+    pub least: u64,
+    /// With less, it warns.
+    pub wanted: u64,
+}
+
+/// What the node's configuration adds to a check.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeFacts {
+    /// Why the configuration, and so the data directory, is unknown.
+    pub unreadable: Option<String>,
+    /// The data directories after the first, which need no device profile.
+    pub later_drives: Vec<PathBuf>,
+    /// The device profile, if it is not in the data directory.
+    pub profile: Option<PathBuf>,
+    /// The CPUs in `cores`; empty for `auto`.
+    pub cores: Vec<usize>,
+    /// The node's own sizing for this machine, or why it would refuse its disk.
+    pub space: Option<Result<SpaceNeeds, String>>,
+    /// Set if this is the configuration of flumen.service.
+    pub service: Option<ServiceNeeds>,
+}
+
 /// The findings for `data` on the machine below `root`.
-pub fn check(root: &Root, data: &Path, live_facts: LiveFacts) -> Report {
-    let directory = root.nearest_existing(data);
-    let mount = Mount::of(root, &directory);
+pub fn check(root: &Root, data: &Path, live_facts: LiveFacts, node: &NodeFacts) -> Report {
+    let unit = UnitFiles::read(root);
+    let missing_mount = ExpectedMounts::read(root).missing(data);
+    // Otherwise the findings would be those of the system disk.
+    let is_drive_known = missing_mount.is_none() && node.unreadable.is_none();
+    let mount = Mount::of(root, &root.nearest_existing(data)).filter(|_| is_drive_known);
     let disks = mount.as_ref().map(|mount| device::disks(root, mount)).unwrap_or_default();
     let cpus = cpu::count(root);
 
-    let mut items = kernel::items(root, live_facts.io_uring);
-    items.extend(limits::items(root));
-    items.extend(filesystem::items(mount.as_ref(), live_facts.space, cpus));
+    let mut items = service::items(root, &unit, node);
+    items.extend(kernel::items(root, live_facts.io_uring, &unit));
+    items.extend(limits::items(root, &unit));
+    items.extend(missing_mount.as_deref().map(filesystem::not_mounted));
+    items.extend(filesystem::items(mount.as_ref()));
+    items.push(filesystem::free(live_facts.space.filter(|_| is_drive_known), node.space.as_ref(), cpus));
     for disk in &disks {
         items.extend(disk::items(root, disk));
     }
-    items.extend(cpu::items(root, &disks));
-    items.extend(memory::items(root, cpus));
+    items.extend(cpu::items(root, &disks, node));
+    items.extend(memory::items(root, cpus, &unit));
     items.extend(net::items(root));
     items.extend(pressure::items(root));
-    items.push(profile_item(root, data, mount.as_ref(), &disks));
+    items.push(profile_item(root, data, Fingerprint::of(root, mount.as_ref(), &disks), node));
     Report {
         schema: SCHEMA,
         version: env!("CARGO_PKG_VERSION"),
@@ -84,7 +118,7 @@ pub fn check(root: &Root, data: &Path, live_facts: LiveFacts) -> Report {
 }
 
 /// Checks that a device profile exists and matches the current disk.
-fn profile_item(root: &Root, data: &Path, mount: Option<&Mount>, disks: &[Disk]) -> Item {
+fn profile_item(root: &Root, data: &Path, now: Fingerprint, node: &NodeFacts) -> Item {
     let item = Item::new(
         "profile",
         "Device profile",
@@ -92,11 +126,15 @@ fn profile_item(root: &Root, data: &Path, mount: Option<&Mount>, disks: &[Disk])
         "The profile tells the node which durable write method is faster on this device, and its normal \
          latency.",
     );
+    if node.later_drives.iter().any(|later| later == data) {
+        return item.now("that of the first drive applies").verdict(Verdict::Absent);
+    }
+    let file = node.profile.clone().unwrap_or_else(|| data.join(profile::FILE_NAME));
     let remedy = format!("Run `flumen tune probe --data {}` while the machine is quiet.", shell_word(data));
-    let Some(profile) = profile::load_profile(&root.path(data)) else {
+    let Some(profile) = profile::load_profile_file(&root.path(std::path::absolute(&file).unwrap_or(file)))
+    else {
         return item.now("none").verdict(Verdict::Absent).remedy(remedy);
     };
-    let now = Fingerprint::of(root, mount, disks);
     match profile.mismatch(&now) {
         Some(difference) => item.now(difference).verdict(Verdict::Warn).remedy(remedy),
         None => item

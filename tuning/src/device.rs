@@ -68,8 +68,8 @@ fn parse_mount(line: &str) -> Option<Mount> {
     })
 }
 
-/// Decodes the octal escapes of mountinfo: `\040` is a space.
-fn unescape(text: &str) -> String {
+/// Decodes the octal escapes of mountinfo and fstab: `\040` is a space.
+pub(crate) fn unescape(text: &str) -> String {
     let mut out = Vec::with_capacity(text.len());
     let bytes = text.as_bytes();
     let mut at = 0;
@@ -112,6 +112,30 @@ impl Disk {
     /// The contents of a file in the disk's sysfs directory.
     pub(crate) fn text(&self, root: &Root, file: &str) -> Option<String> {
         root.text(self.path(file)).filter(|text| !text.is_empty())
+    }
+
+    /// The devices that have the disk's request queues. A multipath NVMe disk `nvme0n1` has none itself, but a hidden
+    /// device `nvme0c1n1` for each controller.
+    pub(crate) fn queue_owners(&self, root: &Root) -> Vec<Disk> {
+        let is_path = |name: &String| {
+            let Some((subsystem, rest)) = name.split_once('c').filter(|_| name.starts_with("nvme")) else {
+                return false;
+            };
+            self.name == format!("{subsystem}{}", rest.trim_start_matches(|char: char| char.is_ascii_digit()))
+        };
+        let paths = root.list("/sys/block").into_iter().filter(is_path);
+        let paths = Vec::from_iter(
+            paths.filter_map(|name| Some(Disk { sys: root.resolve(format!("/sys/block/{name}"))?, name })),
+        );
+        if paths.is_empty() { vec![self.clone()] } else { paths }
+    }
+
+    /// The NUMA node of the disk's controllers, if the kernel knows it and all have the same.
+    pub(crate) fn numa_node(&self, root: &Root) -> Option<usize> {
+        common(self.queue_owners(root).iter().map(|owner| {
+            let device = owner.path("device");
+            device.ancestors().find_map(|above| usize::try_from(root.number(above.join("numa_node"))?).ok())
+        }))
     }
 
     /// The model name, if available.
@@ -165,6 +189,21 @@ pub(crate) fn disks(root: &Root, mount: &Mount) -> Vec<Disk> {
     found.sort_by(|a, b| a.name.cmp(&b.name));
     found.dedup();
     found
+}
+
+/// The leaf disks under a directory, which need not exist yet.
+pub(crate) fn disks_under(root: &Root, directory: &Path) -> Vec<Disk> {
+    Mount::of(root, &root.nearest_existing(directory)).map(|mount| disks(root, &mount)).unwrap_or_default()
+}
+
+/// The NUMA node of the disks under a directory, if the kernel knows it and all have the same.
+pub fn numa_node_of(root: &Root, directory: &Path) -> Option<usize> {
+    common(disks_under(root, directory).iter().map(|disk| disk.numa_node(root)))
+}
+
+fn common(mut nodes: impl Iterator<Item = Option<usize>>) -> Option<usize> {
+    let first = nodes.next()?;
+    first.filter(|_| nodes.all(|node| node == first))
 }
 
 /// The block device's sysfs directory, by device number or else by name. Multi-device filesystems such as

@@ -1,6 +1,6 @@
 //! `flumen tune`: machine checks and benchmarks. `tune check` evaluates the machine's configuration and
 //! suggests manual fixes. `tune probe` benchmarks the disk and loopback TCP and saves a device profile.
-//! Only `tune apply` and `tune undo` change settings.
+//! Only `tune apply` and `tune undo` change settings. `service` fits the systemd unit to the machine.
 #![forbid(unsafe_code)]
 
 mod args;
@@ -11,15 +11,17 @@ mod probe;
 mod profile;
 mod root;
 mod run;
+pub mod service;
 #[cfg(test)]
 #[path = "../../engine/io/src/skip.rs"]
 mod skip;
 mod table;
+mod topology;
 mod tuner;
 
 pub use args::{CheckArgs, PlanArgs, ProbeArgs, RootArgs, TuneArea, TuneArgs, TuneCommand, TuneProfile};
-pub use check::{LiveFacts, Space, check};
-pub use device::Mount;
+pub use check::{LiveFacts, NodeFacts, Space, SpaceNeeds, check};
+pub use device::{Mount, numa_node_of};
 pub use item::{Item, Report, SCHEMA, Verdict};
 pub use probe::stats::{Bandwidth, Percentiles, Samples, Series};
 pub use probe::{Effort, probe};
@@ -30,3 +32,4 @@ pub use profile::{
 pub use root::{Fact, Root};
 pub use run::run;
 pub use table::render;
+pub use topology::{Cpu, Topology};

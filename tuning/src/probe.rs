@@ -13,6 +13,7 @@ mod target;
 use crate::check::{Space, pressure};
 use crate::profile::{DurableWrite, Fingerprint, Loopback, Profile, WriteResult};
 use crate::root::Root;
+use crate::service::ExpectedMounts;
 use disk::WriteCase;
 use stats::{Bandwidth, Percentiles, Series};
 use std::fs::File;
@@ -74,6 +75,7 @@ fn write_cases() -> Vec<WriteCase> {
 /// Benchmarks the disk under `directory` and loopback TCP. Calls `step` with a description of each completed
 /// step.
 pub fn probe(directory: &Path, effort: Effort, step: &mut dyn FnMut(&str)) -> io::Result<Profile> {
+    refuse_unmounted(directory)?;
     refuse_in_use(directory)?;
     refuse_full(directory, effort.file_bytes)?;
     let before = evaluate::Pressure {
@@ -137,6 +139,16 @@ fn assemble(fingerprint: Fingerprint, rounds: &[Round]) -> Profile {
     Profile::from_results(fingerprint, write, sequential, loopback)
 }
 
+/// The results would be those of the system disk.
+fn refuse_unmounted(directory: &Path) -> io::Result<()> {
+    let Some(point) = ExpectedMounts::read(&Root::system()).missing(directory) else { return Ok(()) };
+    Err(io::Error::other(format!(
+        "the drive of {} is not mounted; mount {}",
+        directory.display(),
+        point.display()
+    )))
+}
+
 /// The benchmark and a running node would disturb each other.
 fn refuse_in_use(directory: &Path) -> io::Result<()> {
     let Ok(lock) = File::open(directory.join(LOCK_FILE)) else { return Ok(()) };
@@ -150,7 +162,10 @@ fn refuse_in_use(directory: &Path) -> io::Result<()> {
 }
 
 fn refuse_full(directory: &Path, file_bytes: u64) -> io::Result<()> {
-    let space = Space::of(directory)?;
+    let space = Space::of(directory).map_err(|error| {
+        let remedy = "create it, as `sudo flumen service install` does";
+        io::Error::new(error.kind(), format!("failed to inspect {}: {error}; {remedy}", directory.display()))
+    })?;
     let wanted = file_bytes + SPARE_BYTES;
     if space.free >= wanted {
         return Ok(());

@@ -16,6 +16,23 @@ pub const FILE_NAME: &str = "device-profile.toml";
 pub const UNSTABLE_FILE_NAME: &str = "device-profile.unstable.toml";
 /// The file format version. Files of another version are ignored.
 pub(crate) const FORMAT: u32 = 1;
+/// The mount options that change the cost of a direct, durable write, without their values.
+const WRITE_OPTIONS: [&str; 14] = [
+    "barrier",
+    "compress",
+    "compress-force",
+    "data",
+    "dax",
+    "dioread_lock",
+    "dirsync",
+    "discard",
+    "journal_async_commit",
+    "nobarrier",
+    "nodatacow",
+    "nodelalloc",
+    "sync",
+    "wsync",
+];
 
 /// The method for durable writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +79,7 @@ impl Quality {
     }
 }
 
-/// The system that was measured. The results no longer apply once it changes.
+/// The system that was measured. [`Profile::mismatch`] says which changes void the results.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
     /// The kernel's release.
@@ -113,6 +130,31 @@ impl Fingerprint {
             mount_options,
             disks: disks.iter().map(|disk| DiskFingerprint::of(root, disk)).collect(),
         }
+    }
+
+    /// The disks' names, for a message.
+    pub(crate) fn disk_names(&self) -> String {
+        let names: Vec<&str> = self.disks.iter().map(|disk| disk.name.as_str()).collect();
+        if names.is_empty() { "no disk".to_owned() } else { names.join(", ") }
+    }
+
+    /// The disks without their names, which can change at each boot, and without their schedulers.
+    fn drives(&self) -> Vec<(&str, &str, i64, &str, bool)> {
+        let drives = self
+            .disks
+            .iter()
+            .map(|disk| (&*disk.serial, &*disk.model, disk.sectors, &*disk.write_cache, disk.fua));
+        let mut drives = Vec::from_iter(drives);
+        drives.sort_unstable();
+        drives
+    }
+
+    /// The mount options that affect writes. A sandbox adds others, such as `nosuid`.
+    fn write_options(&self) -> String {
+        let affects_writes =
+            |option: &&str| WRITE_OPTIONS.contains(&option.split('=').next().unwrap_or(option));
+        let options = Vec::from_iter(self.mount_options.iter().map(String::as_str).filter(affects_writes));
+        if options.is_empty() { "defaults".to_owned() } else { options.join(",") }
     }
 
     /// Whether every disk completes a durable write without a flush of its whole cache.
@@ -228,31 +270,25 @@ impl Profile {
         }
     }
 
-    /// Describes in one sentence how `now` differs from the measured system; `None` if it does not. A node
-    /// logs it as a warning and continues.
+    /// Describes in one sentence why the results do not apply to `now`; `None` if they do. A node logs it
+    /// as a warning and continues.
     pub fn mismatch(&self, now: &Fingerprint) -> Option<String> {
         let then = &self.fingerprint;
         let changed =
             |what: &str, then: &str, now: &str| Some(format!("measured with {what} {then}, now {now}"));
-        if then.disks != now.disks {
-            changed("disks", &names(then), &names(now)).filter(|_| names(then) != names(now)).or_else(|| {
-                Some(format!("the settings or the identity of {} changed since it was measured", names(now)))
-            })
+        if then.drives() != now.drives() {
+            Some(format!(
+                "{} is not the measured disk, or its size or write cache has changed",
+                now.disk_names()
+            ))
         } else if then.filesystem != now.filesystem {
             changed("filesystem", &then.filesystem, &now.filesystem)
-        } else if then.mount_options != now.mount_options {
-            changed("mount options", &then.mount_options.join(","), &now.mount_options.join(","))
-        } else if then.kernel != now.kernel {
-            changed("kernel", &then.kernel, &now.kernel)
+        } else if then.write_options() != now.write_options() {
+            changed("mount options", &then.write_options(), &now.write_options())
         } else {
             None
         }
     }
-}
-
-fn names(fingerprint: &Fingerprint) -> String {
-    let names: Vec<&str> = fingerprint.disks.iter().map(|disk| disk.name.as_str()).collect();
-    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
 /// Loads the profile in a data directory, if there is one that this version can read.

@@ -76,26 +76,31 @@ fn a_missing_broken_or_foreign_profile_is_none() {
 }
 
 #[test]
-fn a_different_device_filesystem_or_kernel_is_reported() {
+fn a_different_device_or_filesystem_is_reported() {
     let measured = profile(Quality::Stable, 60.0);
     let same = measured.fingerprint.clone();
     assert_eq!(measured.mismatch(&same), None);
 
     let mut other = same.clone();
-    other.disks[0].name = "sda".to_owned();
-    assert_eq!(measured.mismatch(&other).unwrap(), "measured with disks nvme0n1, now sda");
-    let mut other = same.clone();
     other.disks[0].serial = "eui.2".to_owned();
-    assert!(measured.mismatch(&other).unwrap().contains("identity of nvme0n1"));
+    assert!(measured.mismatch(&other).unwrap().contains("nvme0n1 is not the measured disk"));
     let mut other = same.clone();
     other.filesystem = "xfs".to_owned();
     assert_eq!(measured.mismatch(&other).unwrap(), "measured with filesystem ext4, now xfs");
-    let mut other = same.clone();
+    let mut other = same;
     other.mount_options.push("discard".to_owned());
     assert!(measured.mismatch(&other).unwrap().contains("mount options"));
-    let mut other = same;
-    other.kernel = "6.2.0".to_owned();
-    assert_eq!(measured.mismatch(&other).unwrap(), "measured with kernel 6.1.0, now 6.2.0");
+}
+
+#[test]
+fn a_profile_survives_a_sandbox_a_renamed_drive_and_a_kernel_update() {
+    let measured = profile(Quality::Stable, 60.0);
+    let mut now = measured.fingerprint.clone();
+    now.mount_options = ["nodev", "nosuid", "ro"].map(str::to_owned).into();
+    now.disks[0].name = "nvme1n1".to_owned();
+    now.disks[0].scheduler = "none [mq-deadline]".to_owned();
+    now.kernel = "6.2.0".to_owned();
+    assert_eq!(measured.mismatch(&now), None);
 }
 
 proptest! {

@@ -27,7 +27,9 @@ pub fn run(args: &TuneArgs, json: bool) -> u8 {
 
 fn run_check(args: &CheckArgs, json: bool) -> u8 {
     let root = Root::at(&args.root);
-    let reports = Vec::from_iter(args.data.iter().map(|data| check(&root, data, LiveFacts::of(&root, data))));
+    let reports = Vec::from_iter(
+        args.data.iter().map(|data| check(&root, data, LiveFacts::of(&root, data), &args.node)),
+    );
     print(&match &reports[..] {
         [report] if json => pretty(report),
         all if json => pretty(&all),
@@ -38,12 +40,13 @@ fn run_check(args: &CheckArgs, json: bool) -> u8 {
 }
 
 fn run_probe(args: &ProbeArgs, json: bool) -> u8 {
+    let data = args.data.as_deref().expect("the caller completes the flags from the configuration");
     let effort = args.effort();
     let bar = ProgressBar::with_draw_target(Some(effort.steps()), ProgressDrawTarget::stderr());
     if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos}/{len}  {msg}") {
         bar.set_style(style);
     }
-    let result = probe(&args.data, effort, &mut |done| {
+    let result = probe(data, effort, &mut |done| {
         bar.set_message(done.to_owned());
         bar.inc(1);
     });
@@ -52,9 +55,13 @@ fn run_probe(args: &ProbeArgs, json: bool) -> u8 {
         Ok(profile) => profile,
         Err(error) => return report_error(&error),
     };
-    print(&if json { pretty(&profile) } else { render_results(&profile) });
+    print(&if json {
+        pretty(&profile)
+    } else {
+        format!("{} on {}\n\n{}", data.display(), profile.fingerprint.disk_names(), render_results(&profile))
+    });
     if !args.no_save {
-        match save_profile(&args.data, &profile) {
+        match save_profile(data, &profile) {
             Ok(path) if !json => print(&format!("saved as {}\n", path.display())),
             Ok(_) => {}
             Err(error) => return report_error(&error),

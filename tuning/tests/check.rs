@@ -2,7 +2,7 @@
 //! intended change, run with `BLESS=1` and review the diff.
 #![allow(clippy::unwrap_used)]
 
-use flumen_tuning::{LiveFacts, Root, Space, Verdict, check, render};
+use flumen_tuning::{LiveFacts, NodeFacts, Root, Space, Verdict, check, render};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ fn golden(name: &str, text: &str) {
 
 fn machine(name: &str, space: Option<Space>) -> flumen_tuning::Report {
     let (_directory, root) = unpack(name);
-    check(&root, Path::new("/var/lib/flumen"), LiveFacts { space, io_uring: None })
+    check(&root, Path::new("/var/lib/flumen"), LiveFacts { space, io_uring: None }, &NodeFacts::default())
 }
 
 #[test]
@@ -60,11 +60,11 @@ fn a_small_virtual_machine_matches_its_golden_report() {
 }
 
 #[test]
-fn a_tuned_server_warns_only_about_numa() {
+fn a_tuned_server_has_no_warning() {
     let report = machine("server", Some(ENOUGH));
     let warned: Vec<&str> =
         report.items.iter().filter(|i| i.verdict == Verdict::Warn).map(|i| i.id.as_str()).collect();
-    assert_eq!(warned, ["cpu.numa"]);
+    assert_eq!(warned, [""; 0]);
     assert_eq!(report.devices, ["nvme1n1"]);
     golden("server.txt", &render(&report, false));
 }
@@ -132,7 +132,12 @@ fn ids_are_unique() {
 #[test]
 fn an_empty_tree_causes_no_panic_and_no_failure() {
     let directory = tempfile::tempdir().unwrap();
-    let report = check(&Root::at(directory.path()), Path::new("/var/lib/flumen"), LiveFacts::default());
+    let report = check(
+        &Root::at(directory.path()),
+        Path::new("/var/lib/flumen"),
+        LiveFacts::default(),
+        &NodeFacts::default(),
+    );
     assert_eq!(report.count(Verdict::Fail), 0, "{}", render(&report, false));
 }
 
@@ -148,7 +153,8 @@ fn io_uring_for_a_group_is_fine_for_its_members_only() {
         write("proc/sys/kernel/io_uring_disabled", "1");
         write("proc/sys/kernel/io_uring_group", "995");
         write("proc/self/status", &format!("Gid:\t1000\t1000\t1000\t1000\nGroups:\t{groups}\nCapEff:\t0\n"));
-        let report = check(&Root::at(directory.path()), Path::new("/"), LiveFacts::default());
+        let report =
+            check(&Root::at(directory.path()), Path::new("/"), LiveFacts::default(), &NodeFacts::default());
         assert_eq!(report.item("kernel.io_uring").unwrap().verdict, verdict, "{groups}");
     }
 }
@@ -158,7 +164,7 @@ fn a_failed_ring_overrides_the_sysctl_and_names_the_plain_backend() {
     let (_directory, root) = unpack("server");
     let what_to_allow = "allow io_uring_setup in the seccomp profile";
     let live_facts = LiveFacts { space: Some(ENOUGH), io_uring: Some(Err(what_to_allow.into())) };
-    let report = check(&root, Path::new("/var/lib/flumen"), live_facts);
+    let report = check(&root, Path::new("/var/lib/flumen"), live_facts, &NodeFacts::default());
     let item = report.item("kernel.io_uring").unwrap();
     assert_eq!((item.verdict, item.remedy.as_str()), (Verdict::Warn, what_to_allow));
     assert!(item.now.contains("plain backend"), "{}", item.now);
@@ -169,7 +175,66 @@ fn the_machine_itself_can_be_checked() {
     let directory = std::env::temp_dir();
     let live_facts = LiveFacts::of(&Root::system(), &directory);
     assert!(live_facts.space.is_some() && live_facts.io_uring.is_some());
-    let report = check(&Root::system(), &directory, live_facts);
+    let report = check(&Root::system(), &directory, live_facts, &NodeFacts::default());
     assert!(report.item("kernel.version").is_some());
     assert_ne!(report.item("fs.type").unwrap().now, "");
+}
+
+fn put(root: &Root, path: &str, text: &str) {
+    fs::create_dir_all(root.path(path).parent().unwrap()).unwrap();
+    fs::write(root.path(path), text).unwrap();
+}
+
+fn report_of(root: &Root, data: &str, node: &NodeFacts) -> flumen_tuning::Report {
+    check(root, Path::new(data), LiveFacts { space: Some(ENOUGH), io_uring: Some(Ok(())) }, node)
+}
+
+#[test]
+fn only_cores_that_are_all_far_from_the_drive_are_warned_of() {
+    let (_directory, root) = unpack("server");
+    for (cores, verdict) in [(vec![2, 4], Verdict::Warn), (vec![2, 64], Verdict::Ok)] {
+        let report = report_of(&root, "/var/lib/flumen", &NodeFacts { cores, ..NodeFacts::default() });
+        assert_eq!(report.item("cpu.numa").unwrap().verdict, verdict);
+    }
+}
+
+#[test]
+fn the_system_disk_is_never_reported_in_place_of_the_nodes_drive() {
+    let (_directory, root) = unpack("server");
+    put(&root, "/etc/fstab", "UUID=1 /mnt/a xfs nofail");
+    let unmounted = report_of(&root, "/mnt/a/flumen", &NodeFacts::default());
+    assert_eq!(unmounted.item("fs.mounted").unwrap().verdict, Verdict::Fail);
+    let unreadable = NodeFacts { unreadable: Some("permission denied".into()), ..NodeFacts::default() };
+    let unknown = report_of(&root, "/var/lib/flumen", &unreadable);
+    assert_eq!(unknown.item("service.config").unwrap().verdict, Verdict::Warn);
+    for report in [unmounted, unknown] {
+        assert!(report.item("fs.barriers").is_none() && report.devices.is_empty());
+        assert_eq!(report.item("fs.space").unwrap().verdict, Verdict::Unknown);
+    }
+}
+
+#[test]
+fn the_limits_and_rights_are_those_of_the_installed_service() {
+    let (_directory, root) = unpack("stack");
+    put(&root, "/usr/lib/systemd/system/flumen.service", include_str!("../../systemd/flumen.service"));
+    put(&root, "/proc/sys/kernel/io_uring_disabled", "1");
+    put(&root, "/proc/sys/kernel/io_uring_group", "-1");
+    let report = report_of(&root, "/var/lib/flumen", &NodeFacts::default());
+    for id in ["limit.nofile", "limit.memlock", "memory.swap"] {
+        assert_eq!(report.item(id).unwrap().verdict, Verdict::Ok, "{id}");
+    }
+    assert_eq!(report.item("kernel.io_uring").unwrap().verdict, Verdict::Warn);
+}
+
+#[test]
+fn a_multipath_drive_is_judged_by_the_queues_of_its_paths() {
+    let (_directory, root) = unpack("server");
+    for (name, scheduler) in
+        [("nvme1c1n1", "[none] mq-deadline"), ("nvme1c2n1", "none [mq-deadline]"), ("nvme1c1n2", "[bfq]")]
+    {
+        put(&root, &format!("/sys/block/{name}/queue/scheduler"), scheduler);
+    }
+    let report = report_of(&root, "/var/lib/flumen", &NodeFacts::default());
+    let item = report.item("disk.scheduler:nvme1n1").unwrap();
+    assert_eq!((item.now.as_str(), item.verdict), ("mq-deadline, none", Verdict::Warn));
 }

@@ -17,6 +17,7 @@ pub mod quota;
 pub mod records;
 pub mod security;
 pub mod security_mode;
+pub mod service;
 pub mod tiering;
 pub mod topic;
 pub mod transaction;
@@ -185,6 +186,9 @@ pub enum Command {
     Drive(drive::DriveCommand),
     /// Print the effective configuration, or change the live settings of a running cluster.
     Config(ShowConfigArgs),
+    /// Fit the systemd unit to the node's drives, folders and CPUs.
+    #[command(subcommand)]
+    Service(service::ServiceCommand),
     /// Check and tune this machine's settings, and measure its disk.
     Tune(TuneArgs),
     /// Benchmark Flumen against this machine's baseline.

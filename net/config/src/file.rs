@@ -12,7 +12,7 @@ pub const PATH_SEPARATOR: &str = "\0";
 
 /// The text between the elements of a key's list.
 fn separator(key: &str) -> &'static str {
-    if key == "data" { PATH_SEPARATOR } else { "," }
+    if matches!(key, "data" | "tiering.folders") { PATH_SEPARATOR } else { "," }
 }
 
 /// One value in the file.

@@ -7,7 +7,7 @@ use super::listener_security::ByListener;
 use super::security::{LocationOrOff, LoginMethods, MappingRules, PathOrOff, Text};
 use super::units::{
     Address, AddressCounts, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count,
-    Directories, Duration, Filter, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
+    Directories, Duration, Filter, Folders, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
 };
 use crate::Config;
 use flumen_model::node::racks::LEADER_RACKS;
@@ -323,8 +323,9 @@ fn security() -> Vec<Key> {
 fn machine() -> Vec<Key> {
     vec![
         key!("" "cores", CoreList, cores,
-            "The CPUs that run the shards, such as [2, 3] or \"0-3,6\". auto uses the CPUs that this \
-             process is allowed to run on, up to its cgroup's CPU quota."),
+            "The CPUs that run the shards, such as [2, 3] or \"0-3,6\". They may be CPUs of isolcpus. auto \
+             chooses separate physical cores near the drives, among the CPUs that this process is allowed to \
+             run on, and up to its cgroup's CPU quota."),
         key!("" "shards", Shards, shards,
             "Number of shards of a new node; `flumen expand` raises it later. auto creates one per core, \
              up to 8 per data directory, and fewer if `flumen tune probe` has found the drive slow."),
@@ -409,6 +410,8 @@ fn tiering() -> Vec<Key> {
         key!("tiering" "credentials_file", PathOrAuto, tiering_credentials_file,
             "A file with aws_access_key_id and aws_secret_access_key, which is reloaded when it changes. \
              auto uses the AWS_* variables."),
+        key!("tiering" "folders", Folders, tiering_folders,
+            "The folders of file:// stores, which `flumen service install` makes writable for the service."),
         key!("tiering" "object_bytes", Size, limits.tiering_object_bytes,
             "Size at which a partition uploads its new records. A node's uploads use twice this much \
              memory."),

@@ -18,6 +18,7 @@ pub mod log_targets;
 #[cfg(test)]
 mod reference;
 mod security;
+mod service;
 mod show;
 pub mod sizing;
 pub mod units;
@@ -25,13 +26,14 @@ pub mod units;
 #[cfg(test)]
 mod tests;
 
-pub use cpus::{allowed_cpus, cpus};
+pub use cpus::allowed_cpus;
 pub use directory_list::{comma_warning, split_directories};
 pub use file::{PATH_SEPARATOR, unquoted};
 pub use kafka_names::advice_for_kafka_name;
 pub use keys::to_plain_number;
 pub use live::{documented_key, with_unit};
 pub use security::OAuthSettings;
+pub use service::SERVICE_CONFIG;
 pub use show::{KeyNames, differences, effective_json, effective_text, sample};
 
 use flumen_access::{KerberosPolicy, LoginPolicy, SecurityProtocol};
@@ -167,6 +169,8 @@ pub struct Config {
     pub tiering_credentials: StoreCredentials,
     /// The file with the access key for S3.
     pub tiering_credentials_file: Option<PathBuf>,
+    /// The folders of `file://` stores, for the unit's drop-in.
+    pub tiering_folders: Vec<PathBuf>,
     /// The address advertised to the other nodes.
     pub peer_advertised: Option<Advertised>,
     /// The address advertised to native clients.
@@ -256,6 +260,7 @@ impl Default for Config {
             mirror_credentials: None,
             tiering_credentials: StoreCredentials::Auto,
             tiering_credentials_file: None,
+            tiering_folders: Vec::new(),
             peer_advertised: None,
             native_advertised: None,
             broker_per_core: false,

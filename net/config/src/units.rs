@@ -205,6 +205,28 @@ impl ValueType<DataPaths> for Directories {
     }
 }
 
+/// A list of paths, which may be empty.
+pub(super) struct Folders;
+
+impl ValueType<Vec<PathBuf>> for Folders {
+    const NAME: &'static str = "list of paths";
+    fn parse(text: &str) -> Result<Vec<PathBuf>, String> {
+        let texts = text.split(super::PATH_SEPARATOR).filter(|text| !text.is_empty());
+        texts
+            .map(|text| {
+                if text.contains("://") {
+                    Err(invalid_value(text, "a path, such as /mnt/archive"))
+                } else {
+                    path(text)
+                }
+            })
+            .collect()
+    }
+    fn literal(value: &Vec<PathBuf>) -> String {
+        format!("[{}]", Vec::from_iter(value.iter().map(Directory::literal)).join(", "))
+    }
+}
+
 /// A path, or `auto`.
 pub(super) struct PathOrAuto;
 

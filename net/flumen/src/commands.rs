@@ -11,6 +11,7 @@ mod expand;
 pub(crate) mod lines;
 mod produce;
 mod queue;
+mod service;
 
 pub(crate) use bench::run as bench;
 
@@ -36,6 +37,7 @@ fn dispatch(cli: &Cli) -> Result<Exit> {
         Command::Repair(args) => check::repair(args, output),
         Command::Finalize(args) => check::finalize(args, output).map(|()| Exit::Ok),
         Command::Drive(command) => drive::run(command, output).map(|()| Exit::Ok),
+        Command::Service(command) => Ok(service::run(command, output)),
         Command::Expand(args) => expand::run(&args.config, output).map(|()| Exit::Ok),
         _ => flumen_cli::commands::run(cli),
     }

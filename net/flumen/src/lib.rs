@@ -8,6 +8,7 @@ mod commands;
 mod dev;
 mod logging;
 mod machine;
+mod owner;
 mod quickstart;
 mod start;
 mod tune;

@@ -9,15 +9,14 @@ mod reload;
 mod signals;
 mod watchdog;
 
-pub(crate) use preflight::{create_directory, prepare_other_drives};
+pub(crate) use preflight::{create_directory, prepare_other_drives, require_mount, require_mounts};
 pub(crate) use signals::stop_on_signals;
 
-use crate::logging;
-use crate::machine;
+use crate::{logging, machine, owner};
 use flumen_cli::args::node::ConfigArgs;
 use flumen_cli::exit::Exit;
 use flumen_cli::print;
-use flumen_config::sizing;
+use flumen_config::sizing::{self, SizedNode};
 use flumen_config::{Config, LoadedConfig};
 use flumen_http::HttpServer;
 use flumen_model::node::live::NodeSettings;
@@ -98,16 +97,29 @@ impl Observer for EventSender {
     }
 }
 
-/// Starts a node on its own threads.
+/// Starts a node on its own threads, in a process that also does other work.
 pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Result<RunningNode> {
-    let config = &sizing::for_this_machine(config, machine::read_superblock)?;
+    launch_sized(sizing::for_this_machine(config, machine::read_superblock)?, security)
+}
+
+/// Starts the only node of this process, and keeps all other threads off its cores.
+fn launch_alone(config: &Config, security: Option<SecurityConfig>) -> Result<RunningNode> {
+    let sized = sizing::for_this_machine(config, machine::read_superblock)?;
+    if !sized.other_cpus.is_empty()
+        && let Err(error) = flumen_io::executor::confine_process(&sized.other_cpus)
+    {
+        tracing::warn!(%error, "failed to keep the other threads off the shards' CPUs");
+    }
+    launch_sized(sized, security)
+}
+
+fn launch_sized(sized: SizedNode, security: Option<SecurityConfig>) -> Result<RunningNode> {
+    let SizedNode { config, cpus, placement, .. } = sized;
+    let config = &config;
     // An unavailable backend is a matter of permissions; a newer version of the program would not help.
     let host =
         machine::pick(config.io_backend).map_err(|error| Error::new(Code::LimitReached, error.message))?;
-    let mut cpus = flumen_config::cpus(config)?;
-    let shards = config.shards.unwrap_or(u16::try_from(cpus.len()).unwrap_or(u16::MAX));
-    // A core without a shard would only spin.
-    cpus.truncate(usize::from(shards).max(1));
+    let shards = config.shards.expect("sizing sets the number of shards");
     preflight::check_addresses(config, cpus.len())?;
     preflight::prepare_data_directory(config, &config.data, config.require_existing)?;
     prepare_other_drives(config)?.iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -136,7 +148,12 @@ pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Resul
     let cores = cpus.len();
     let sources = mirror_sources::MirrorSources::start(config).map_err(|error| machine_failed(&error))?;
     let stores = flumen_store::Stores::start(config).map_err(|error| machine_failed(&error))?;
-    let handle = Arc::new(Handle::new(cores).with_source_access(sources).with_object_store(Box::new(stores)));
+    let handle = Arc::new(
+        Handle::new(cores)
+            .with_placement(placement)
+            .with_source_access(sources)
+            .with_object_store(Box::new(stores)),
+    );
     let initial_settings = config.live_settings();
     handle.configure(initial_settings.clone());
     let (sender, events) = sync_channel(16);
@@ -319,6 +336,8 @@ pub(crate) fn start(loaded: &LoadedConfig, args: &ConfigArgs) -> Exit {
 }
 
 fn run(config: &Config, args: &ConfigArgs) -> Result<Exit> {
+    require_mounts(config)?;
+    owner::create_files_as_owner_of(&config.data);
     let stop = stop_on_signals()?;
     signals::ignore_routine_signals()?;
     let is_reload_requested = signals::reload_flag()?;
@@ -331,7 +350,7 @@ fn run(config: &Config, args: &ConfigArgs) -> Result<Exit> {
         .http
         .map(|address| HttpServer::open(address, config, security.clone(), flumen_cli::COMMIT))
         .transpose()?;
-    let running = launch(config, security.as_ref().map(|security| security.config.clone()))?;
+    let running = launch_alone(config, security.as_ref().map(|security| security.config.clone()))?;
     let on_native = |native| {
         security.iter().for_each(|security| security.write_files(&config.data, reachable_locally(native)))
     };

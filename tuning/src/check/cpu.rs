@@ -1,8 +1,10 @@
 //! CPU checks: affinity, frequency governor, sleep states and NUMA placement.
 
+use super::NodeFacts;
 use crate::device::Disk;
 use crate::item::{Item, Verdict};
 use crate::root::Root;
+use crate::topology::Topology;
 use std::collections::BTreeSet;
 
 /// A longer exit latency is significant compared with a durable write of about 100 µs.
@@ -39,8 +41,8 @@ pub(crate) fn parse_list(list: &str) -> Option<BTreeSet<u16>> {
 }
 
 /// The CPU findings.
-pub(super) fn items(root: &Root, disks: &[Disk]) -> Vec<Item> {
-    vec![cores(root), governor(root), sleep(root), numa(root, disks), balancing(root)]
+pub(super) fn items(root: &Root, disks: &[Disk], node: &NodeFacts) -> Vec<Item> {
+    vec![cores(root), governor(root), sleep(root), numa(root, disks, &node.cores), balancing(root)]
 }
 
 fn cores(root: &Root) -> Item {
@@ -124,11 +126,12 @@ fn sleep(root: &Root) -> Item {
     item.now(format!("{name} ({latency} us), {driver}")).unless(
         latency <= EXIT_LATENCY_US_MAX,
         Verdict::Warn,
-        format!("As root: cpupower idle-set -D {EXIT_LATENCY_US_MAX} (costs power while idle)."),
+        "For the lowest latency, as root: flumen tune apply --profile latency (costs power while idle).",
     )
 }
 
-fn numa(root: &Root, disks: &[Disk]) -> Item {
+/// `cores` is empty for `auto`, with which the node places its shards near their drives.
+fn numa(root: &Root, disks: &[Disk], cores: &[usize]) -> Item {
     let item = Item::new(
         "cpu.numa",
         "Memory nodes",
@@ -143,18 +146,16 @@ fn numa(root: &Root, disks: &[Disk]) -> Item {
     if nodes <= 1 {
         return item.now("1 node");
     }
-    let near: Vec<String> = disks
-        .iter()
-        .filter_map(|disk| {
-            let node =
-                disk.text(root, "device/numa_node").or_else(|| disk.text(root, "device/device/numa_node"))?;
-            Some(format!("{} on node {node}", disk.name))
-        })
-        .collect();
-    let places = if near.is_empty() { "disks on no known node".to_owned() } else { near.join(", ") };
-    item.now(format!("{nodes} nodes; {places}"))
-        .verdict(Verdict::Warn)
-        .remedy("Set `cores` to processors of the disk's node (see /sys/devices/system/node/node*/cpulist).")
+    let known = Vec::from_iter(disks.iter().filter_map(|disk| Some((&disk.name, disk.numa_node(root)?))));
+    let places = Vec::from_iter(known.iter().map(|(name, node)| format!("{name} on node {node}")));
+    let places = if places.is_empty() { "disks on no known node".to_owned() } else { places.join(", ") };
+    let topology = Topology::read(root);
+    let is_near = |cpu: &usize| known.iter().any(|(_, node)| topology.cpu(*cpu).numa_node == *node);
+    item.now(format!("{nodes} nodes; {places}")).unless(
+        cores.is_empty() || known.is_empty() || cores.iter().any(is_near),
+        Verdict::Warn,
+        "Set `cores` to auto, or to processors of the disk's node (see /sys/devices/system/node/node*/cpulist).",
+    )
 }
 
 fn balancing(root: &Root) -> Item {

@@ -1,9 +1,14 @@
 //! Checks for one leaf disk: I/O scheduler, request merging, write cache, and whether its flushes can be
 //! trusted.
 
+use super::memory::chosen;
 use crate::device::{Disk, DiskKind};
 use crate::item::{Item, Verdict};
 use crate::root::Root;
+use std::collections::BTreeSet;
+
+/// A udev rule would name the disk, whose name can change at each boot.
+const TUNE: &str = "As root: flumen tune apply; to repeat it at each boot: systemctl enable flumen-tune";
 
 /// The findings for one disk.
 pub(super) fn items(root: &Root, disk: &Disk) -> Vec<Item> {
@@ -45,11 +50,10 @@ fn scheduler(root: &Root, disk: &Disk) -> Item {
         "none",
         "A node orders its own writes, so a scheduler only adds latency and CPU time.",
     );
-    let Some(text) = disk.text(root, "queue/scheduler") else { return item.absent() };
-    let chosen = text.split_whitespace().find_map(|word| word.strip_prefix('[')?.strip_suffix(']'));
-    let chosen = chosen.unwrap_or(&text).to_owned();
-    let fine = matches!(chosen.as_str(), "none" | "noop");
-    item.now(chosen).unless(fine, Verdict::Warn, set(disk, "scheduler", "none"))
+    let Some(chosen) = queue_setting(root, disk, "scheduler") else { return item.absent() };
+    // The tuner leaves a rotating disk alone, because it needs both the scheduler and merging.
+    let fine = matches!(chosen.as_str(), "none" | "noop") || disk.is_rotating(root);
+    item.now(chosen).unless(fine, Verdict::Warn, TUNE)
 }
 
 fn nomerges(root: &Root, disk: &Disk) -> Item {
@@ -59,17 +63,17 @@ fn nomerges(root: &Root, disk: &Disk) -> Item {
         "2 (off)",
         "A node already batches its writes, so searching for requests to merge only costs CPU time.",
     );
-    let Some(now) = disk.text(root, "queue/nomerges") else { return item.absent() };
-    let fine = now == "2";
-    item.now(now).unless(fine, Verdict::Warn, set(disk, "nomerges", "2"))
+    let Some(now) = queue_setting(root, disk, "nomerges") else { return item.absent() };
+    let fine = now == "2" || disk.is_rotating(root);
+    item.now(now).unless(fine, Verdict::Warn, TUNE)
 }
 
-fn set(disk: &Disk, file: &str, value: &str) -> String {
-    format!(
-        "As root: echo {value} > /sys/block/{0}/queue/{file}; to keep it, a udev rule: \
-         ACTION==\"add|change\", KERNEL==\"{0}\", ATTR{{queue/{file}}}=\"{value}\"",
-        disk.name
-    )
+/// The distinct values of a setting in the disk's request queues.
+fn queue_setting(root: &Root, disk: &Disk, name: &str) -> Option<String> {
+    let texts =
+        disk.queue_owners(root).into_iter().filter_map(|owner| owner.text(root, &format!("queue/{name}")));
+    let values = BTreeSet::from_iter(texts.map(|text| chosen(&text).to_owned()));
+    (!values.is_empty()).then(|| Vec::from_iter(values).join(", "))
 }
 
 fn write_cache(root: &Root, disk: &Disk) -> Item {

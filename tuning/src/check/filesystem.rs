@@ -1,9 +1,11 @@
 //! Checks for the data directory's filesystem: type, mount options and free space.
 
-use super::Space;
+use super::{Space, SpaceNeeds};
 use crate::device::Mount;
 use crate::item::{Item, Verdict};
-use flumen_model::node::limits::Limits;
+use flumen_model::node::limits::{DEFAULT_JOURNALS_BYTES_MAX, Limits};
+use flumen_model::node::shell::shell_word;
+use std::path::Path;
 
 /// Tested filesystems on which a direct, durable overwrite is a single operation.
 const PROVEN: [&str; 2] = ["ext4", "xfs"];
@@ -11,16 +13,27 @@ const PROVEN: [&str; 2] = ["ext4", "xfs"];
 const IMPOSSIBLE: [&str; 3] = ["tmpfs", "ramfs", "squashfs"];
 
 /// The filesystem findings.
-pub(super) fn items(mount: Option<&Mount>, space: Option<Space>, cpus: usize) -> Vec<Item> {
-    let mut items = match mount {
+pub(super) fn items(mount: Option<&Mount>) -> Vec<Item> {
+    match mount {
         Some(mount) => vec![kind(mount), writable(mount), barriers(mount), discard(mount)],
         None => vec![
             Item::new("fs.type", "Filesystem", "ext4 or xfs", "It determines the cost of a durable write.")
-                .unknown("the mount table cannot be read"),
+                .unknown("the mount is unknown"),
         ],
-    };
-    items.push(free(space, cpus));
-    items
+    }
+}
+
+/// The finding for a drive that should be mounted at `point`.
+pub(super) fn not_mounted(point: &Path) -> Item {
+    Item::new(
+        "fs.mounted",
+        "Drive mounted",
+        "mounted",
+        "The node does not put its data on the system disk instead.",
+    )
+    .now(format!("nothing at {}", point.display()))
+    .verdict(Verdict::Fail)
+    .remedy(format!("As root: mount {}", shell_word(point)))
 }
 
 fn kind(mount: &Mount) -> Item {
@@ -86,11 +99,20 @@ fn discard(mount: &Mount) -> Item {
     .unless(!on, Verdict::Warn, "Remove `discard` from the mount options and enable fstrim.timer.")
 }
 
-/// Compares free space with the journals that a node preallocates, plus its warning and refusal thresholds.
-fn free(space: Option<Space>, cpus: usize) -> Item {
+/// The needs of a new node with the default thresholds.
+fn default_needs(cpus: usize) -> SpaceNeeds {
     let limits = Limits::production();
-    let journals = limits.journal_bytes * cpus as u64;
-    let wanted = limits.disk_warn_bytes + limits.disk_reserve_bytes + journals;
+    let journals = (limits.journal_bytes * cpus as u64).min(DEFAULT_JOURNALS_BYTES_MAX);
+    SpaceNeeds {
+        least: limits.disk_refuse_bytes + limits.disk_reserve_bytes,
+        wanted: limits.disk_warn_bytes + limits.disk_reserve_bytes + journals,
+    }
+}
+
+/// Compares the free space with what the node needs after it has sized itself to the disk.
+pub(super) fn free(space: Option<Space>, sized: Option<&Result<SpaceNeeds, String>>, cpus: usize) -> Item {
+    let SpaceNeeds { least, wanted } =
+        sized.and_then(|sized| sized.clone().ok()).unwrap_or(default_needs(cpus));
     let item = Item::new(
         "fs.space",
         "Free space",
@@ -99,12 +121,12 @@ fn free(space: Option<Space>, cpus: usize) -> Item {
          is full.",
     );
     let Some(space) = space else { return item.unknown("cannot be determined") };
-    let verdict = if space.free < limits.disk_refuse_bytes + limits.disk_reserve_bytes {
-        Verdict::Fail
-    } else {
-        Verdict::Warn
-    };
-    item.now(format!("{} of {}", gib(space.free), gib(space.total))).unless(
+    let item = item.now(format!("{} of {}", gib(space.free), gib(space.total)));
+    if let Some(Err(refusal)) = sized {
+        return item.verdict(Verdict::Fail).remedy(refusal);
+    }
+    let verdict = if space.free < least { Verdict::Fail } else { Verdict::Warn };
+    item.unless(
         space.free >= wanted,
         verdict,
         "Free some space, use a larger disk, or lower journal_bytes and the [limits] disk_* thresholds.",

@@ -2,6 +2,7 @@
 
 use crate::item::{Item, Verdict};
 use crate::root::{Fact, Root};
+use crate::service::{UnitFiles, ids_of};
 
 /// This version has every feature that a node uses, and does not count io_uring memory as locked.
 const KERNEL_WANTED: (u32, u32) = (6, 1);
@@ -12,8 +13,8 @@ const CAP_SYS_ADMIN: u32 = 21;
 const REFUSED: &str = "refused: nodes use the plain backend";
 
 /// The kernel findings.
-pub(super) fn items(root: &Root, ring: Option<Result<(), String>>) -> Vec<Item> {
-    vec![version(root), io_uring(root, ring), clocksource(root)]
+pub(super) fn items(root: &Root, ring: Option<Result<(), String>>, unit: &UnitFiles) -> Vec<Item> {
+    vec![version(root), io_uring(root, ring, unit), clocksource(root)]
 }
 
 fn version(root: &Root) -> Item {
@@ -28,7 +29,9 @@ fn version(root: &Root) -> Item {
         return item.unknown("cannot be read");
     };
     let Some(found) = parse_version(&release) else { return item.unknown(release) };
-    item.now(release).unless(found >= KERNEL_WANTED, Verdict::Warn, "Install a newer kernel.")
+    // RHEL 9 keeps the number 5.14, and takes io_uring from newer kernels.
+    let fine = found >= KERNEL_WANTED || release.contains(".el9");
+    item.now(release).unless(fine, Verdict::Warn, "Install a newer kernel.")
 }
 
 /// Major and minor of a release such as `6.1.0-13-amd64`.
@@ -38,13 +41,23 @@ fn parse_version(release: &str) -> Option<(u32, u32)> {
 }
 
 /// Uses the result of creating a ring, or for a copy of another machine its sysctl.
-fn io_uring(root: &Root, ring: Option<Result<(), String>>) -> Item {
+fn io_uring(root: &Root, ring: Option<Result<(), String>>, unit: &UnitFiles) -> Item {
     let item = Item::new(
         "kernel.io_uring",
         "io_uring allowed",
         "allowed",
         "Without io_uring a node uses the plain I/O backend, which has higher ack latency and CPU usage.",
     );
+    // The service has other rights than this process, which usually is root's.
+    if unit.is_installed() && root.number("/proc/sys/kernel/io_uring_disabled") == Some(1) {
+        let user = unit.user();
+        let group = root.number("/proc/sys/kernel/io_uring_group");
+        if !ids_of(&user, "-G").into_iter().any(|id| Some(id.into()) == group) {
+            return item.now("refused to flumen.service").verdict(Verdict::Warn).remedy(format!(
+                "As root: sysctl -w kernel.io_uring_group=$(id -g {user}) (and a line in /etc/sysctl.d to keep it)."
+            ));
+        }
+    }
     match ring {
         Some(Ok(())) => return item.now("allowed: a ring was made"),
         Some(Err(what_to_allow)) => return item.now(REFUSED).verdict(Verdict::Warn).remedy(what_to_allow),

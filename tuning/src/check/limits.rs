@@ -1,8 +1,9 @@
-//! Checks for process limits: locked memory and open files. They are read from `/proc/self/limits`, since the
-//! effective limits may differ from those in a unit file.
+//! Checks for process limits: locked memory and open files. They are those of flumen.service if it is
+//! installed, and otherwise those of this process.
 
 use crate::item::{Item, Verdict};
 use crate::root::Root;
+use crate::service::UnitFiles;
 
 /// Below this the glommio backend refuses to start, with or without CAP_IPC_LOCK.
 const MEMLOCK_MIN: u64 = 512 * 1024;
@@ -16,9 +17,17 @@ const NOFILE_WANTED: u64 = 65_536;
 const CAP_IPC_LOCK: u32 = 14;
 
 /// The findings for process limits.
-pub(super) fn items(root: &Root) -> Vec<Item> {
+pub(super) fn items(root: &Root, unit: &UnitFiles) -> Vec<Item> {
     let table = root.text("/proc/self/limits").unwrap_or_default();
-    vec![memlock(root, &table), nofile(&table)]
+    vec![memlock(root, &table, unit), nofile(&table, unit)]
+}
+
+/// The hard limit that the unit sets, unless it has a suffix such as `M`.
+fn of_unit(unit: &UnitFiles, key: &str) -> Option<u64> {
+    match unit.value(key)?.rsplit(':').next()? {
+        "infinity" => Some(u64::MAX),
+        number => number.parse().ok(),
+    }
 }
 
 /// The soft and hard limit of a row of the table.
@@ -32,7 +41,7 @@ fn limit(table: &str, row: &str) -> Option<(u64, u64)> {
     Some((next()?, next()?))
 }
 
-fn memlock(root: &Root, table: &str) -> Item {
+fn memlock(root: &Root, table: &str, unit: &UnitFiles) -> Item {
     let item = Item::new(
         "limit.memlock",
         "Locked memory",
@@ -40,6 +49,9 @@ fn memlock(root: &Root, table: &str) -> Item {
         "Memory shared with the kernel counts as locked before Linux 5.12; the glommio backend needs 512 \
          KiB to start, and falls back to slower buffers if its own exceed the limit.",
     );
+    if let Some(limit) = of_unit(unit, "LimitMEMLOCK").filter(|limit| *limit >= MEMLOCK_WANTED) {
+        return item.now(format!("{} in flumen.service", bytes(limit)));
+    }
     let Some((soft, hard)) = limit(table, "Max locked memory") else { return item.unknown("cannot be read") };
     let capable = root
         .text("/proc/self/status")
@@ -58,20 +70,25 @@ fn memlock(root: &Root, table: &str) -> Item {
     )
 }
 
-fn nofile(table: &str) -> Item {
+fn nofile(table: &str, unit: &UnitFiles) -> Item {
     let item = Item::new(
         "limit.nofile",
         "Open files",
         format!(">= {NOFILE_WANTED}"),
         "Each connection and open segment uses a file descriptor; at the limit, new connections are refused.",
     );
-    let Some((soft, hard)) = limit(table, "Max open files") else { return item.unknown("cannot be read") };
-    let verdict = if soft < NOFILE_MIN { Verdict::Fail } else { Verdict::Warn };
     let count = |n: u64| if n == u64::MAX { "unlimited".to_owned() } else { n.to_string() };
-    item.now(format!("soft {}, hard {}", count(soft), count(hard))).unless(
-        soft >= NOFILE_WANTED,
+    // The node raises its soft limit to the hard limit.
+    let (hard, now) = match (of_unit(unit, "LimitNOFILE"), limit(table, "Max open files")) {
+        (Some(hard), _) => (hard, format!("{} in flumen.service", count(hard))),
+        (None, Some((soft, hard))) => (hard, format!("soft {}, hard {}", count(soft), count(hard))),
+        (None, None) => return item.unknown("cannot be read"),
+    };
+    let verdict = if hard < NOFILE_MIN { Verdict::Fail } else { Verdict::Warn };
+    item.now(now).unless(
+        hard >= NOFILE_WANTED,
         verdict,
-        "In the unit: LimitNOFILE=1048576; in a shell: ulimit -n 65536 (up to the hard limit).",
+        "In the unit: LimitNOFILE=1048576; for a shell, raise the hard limit in /etc/security/limits.conf.",
     )
 }
 

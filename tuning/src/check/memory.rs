@@ -1,34 +1,32 @@
-//! Memory checks: size per core, transparent huge pages and swap.
+//! Memory checks: size, transparent huge pages and swap.
 
 use crate::item::{Item, Verdict};
 use crate::root::Root;
+use crate::service::UnitFiles;
 
-/// Enough for the journal buffers, caches and connections of one core.
-const KIB_PER_CORE_WANTED: u64 = 2 * 1024 * 1024;
+/// What the kernel leaves of 2 GiB. The node sizes its caches to any larger amount.
+const BYTES_WANTED: u64 = 1792 << 20;
 
 /// The memory findings.
-pub(super) fn items(root: &Root, cpus: usize) -> Vec<Item> {
-    vec![size(root, cpus), huge_pages(root), huge_page_defrag(root), swap(root)]
+pub(super) fn items(root: &Root, cpus: usize, unit: &UnitFiles) -> Vec<Item> {
+    vec![size(root, cpus), huge_pages(root), huge_page_defrag(root), swap(root, unit)]
 }
 
 fn size(root: &Root, cpus: usize) -> Item {
     let item = Item::new(
         "memory.size",
-        "Memory per core",
+        "Memory",
         ">= 2 GiB",
         "Each core has its own caches and buffers; with too little memory, even tail reads go to disk.",
     );
     let Some(bytes) = root.memory_bytes() else { return item.unknown("cannot be read") };
-    let each = bytes / 1024 / cpus as u64;
-    item.now(format!("{:.1} GiB", each as f64 / f64::from(1 << 20))).unless(
-        each >= KIB_PER_CORE_WANTED,
-        Verdict::Warn,
-        "Use fewer cores (`cores`), a smaller `cache_bytes`, or more memory.",
-    )
+    let gib = bytes as f64 / f64::from(1 << 30);
+    let now = format!("{gib:.1} GiB, {:.1} GiB per CPU", gib / cpus as f64);
+    item.now(now).unless(bytes >= BYTES_WANTED, Verdict::Warn, "Give the machine more memory.")
 }
 
 /// The selected value in a list such as `always [madvise] never`.
-fn chosen(text: &str) -> &str {
+pub(super) fn chosen(text: &str) -> &str {
     text.split_whitespace().find_map(|word| word.strip_prefix('[')?.strip_suffix(']')).unwrap_or(text)
 }
 
@@ -36,14 +34,11 @@ fn huge_pages(root: &Root) -> Item {
     let item = Item::new(
         "memory.thp",
         "Transparent huge pages",
-        "madvise or never",
-        "With `always` the kernel may stall a core to allocate and zero 2 MiB pages that it did not request.",
+        "any; madvise or always is faster",
+        "Disk I/O is faster from huge pages, which the node requests for its buffers.",
     );
     let Some(text) = root.text("/sys/kernel/mm/transparent_hugepage/enabled") else { return item.absent() };
-    let now = chosen(&text).to_owned();
-    let fine = now != "always";
-    let remedy = "As root: echo madvise > /sys/kernel/mm/transparent_hugepage/enabled";
-    item.now(now).unless(fine, Verdict::Warn, remedy)
+    item.now(chosen(&text))
 }
 
 fn huge_page_defrag(root: &Root) -> Item {
@@ -60,7 +55,7 @@ fn huge_page_defrag(root: &Root) -> Item {
     item.now(now).unless(fine, Verdict::Warn, remedy)
 }
 
-fn swap(root: &Root) -> Item {
+fn swap(root: &Root, unit: &UnitFiles) -> Item {
     let item = Item::new(
         "memory.swap",
         "Swap",
@@ -70,6 +65,9 @@ fn swap(root: &Root) -> Item {
     let Some(table) = root.text("/proc/swaps") else { return item.absent() };
     let areas: Vec<&str> = table.lines().skip(1).filter_map(|line| line.split_whitespace().next()).collect();
     let fine = areas.is_empty();
+    if !fine && unit.value("MemorySwapMax").as_deref() == Some("0") {
+        return item.now("none for flumen.service");
+    }
     let now = if fine { "none".to_owned() } else { areas.join(", ") };
     item.now(now).unless(
         fine,

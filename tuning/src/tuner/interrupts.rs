@@ -8,6 +8,7 @@ use super::plan::Planner;
 use crate::args::TuneProfile;
 use crate::check::cpu::CPUS;
 use crate::root::Root;
+use crate::topology::Topology;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn plan(planner: &mut Planner<'_>) {
@@ -68,12 +69,15 @@ fn usable_cpus(planner: &mut Planner<'_>) -> Result<(BTreeSet<u16>, &'static str
             }
             planner.notes.push(cause);
         }
-        if !usable.is_subset(shards) {
-            return Ok((&usable - shards, "Network interrupts stay off the CPUs that run shards."));
+        let list = |cpus: &BTreeSet<u16>| Vec::from_iter(cpus.iter().copied().map(usize::from));
+        let apart = Topology::read(planner.root).apart_from(&list(shards), &list(&usable));
+        if !apart.is_empty() {
+            let apart = usable.into_iter().filter(|cpu| apart.contains(&usize::from(*cpu))).collect();
+            return Ok((apart, "Network interrupts stay off the CPUs that run shards."));
         }
         planner.notes.push(
-            "network interrupts may share CPUs with shards; leave some CPUs out of `cores`, and pass \
-             --config or --cores"
+            "network interrupts may share CPUs with shards; leave some CPUs out of `cores`, or pass \
+             --cores"
                 .into(),
         );
     }

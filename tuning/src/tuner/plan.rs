@@ -5,8 +5,9 @@ use super::{Change, interrupts, read};
 use crate::args::{PlanArgs, TuneArea, TuneProfile};
 use crate::check::cpu::{CPUS, EXIT_LATENCY_US_MAX};
 use crate::check::net::BACKLOG;
-use crate::device::{self, Mount};
+use crate::device::{self, Disk};
 use crate::root::Root;
+use crate::service::ExpectedMounts;
 use clap::ValueEnum;
 
 pub(super) struct Planner<'a> {
@@ -104,44 +105,50 @@ impl Planner<'_> {
     }
 
     fn disks(&mut self, data: &std::path::Path) {
-        let mount = Mount::of(self.root, &self.root.nearest_existing(data));
-        let disks = mount.map(|mount| device::disks(self.root, &mount)).unwrap_or_default();
+        if let Some(point) = ExpectedMounts::read(self.root).missing(data) {
+            let (data, point) = (data.display(), point.display());
+            return self
+                .notes
+                .push(format!("the drive of {data} is not tuned; mount {point}, and repeat this"));
+        }
+        let disks = device::disks_under(self.root, data);
         if disks.is_empty() {
             self.notes.push(format!("found no block device under {}; check --data", data.display()));
         }
         for disk in disks {
+            self.notes.push(format!("{} is on {}", data.display(), disk.name));
             if disk.is_rotating(self.root) {
                 self.notes.push(format!("{} is a rotating disk, so it keeps its scheduler", disk.name));
                 continue;
             }
-            let queue = disk.path("queue").display().to_string();
-            if matches!(
-                read(self.root, &format!("{queue}/scheduler")).as_deref(),
-                Some("bfq" | "mq-deadline")
-            ) {
-                self.notes.push(format!(
-                    "without a scheduler, {} ignores I/O priorities (ionice, the scrub); --skip disk keeps \
-                     them",
-                    disk.name
-                ));
-            }
+            disk.queue_owners(self.root).iter().for_each(|owner| self.queue(owner));
+        }
+    }
+
+    fn queue(&mut self, disk: &Disk) {
+        let queue = disk.path("queue").display().to_string();
+        if matches!(read(self.root, &format!("{queue}/scheduler")).as_deref(), Some("bfq" | "mq-deadline")) {
+            self.notes.push(format!(
+                "without a scheduler, {} ignores I/O priorities (ionice, the scrub); --skip disk keeps them",
+                disk.name
+            ));
+        }
+        self.set(
+            &format!("{queue}/scheduler"),
+            "none",
+            "A node orders its own writes, so a scheduler only adds latency.",
+        );
+        self.set(
+            &format!("{queue}/nomerges"),
+            "2",
+            "A node batches its writes, so the search for merges only costs CPU time.",
+        );
+        if self.args.profile == TuneProfile::Latency {
             self.set(
-                &format!("{queue}/scheduler"),
-                "none",
-                "A node orders its own writes, so a scheduler only adds latency.",
-            );
-            self.set(
-                &format!("{queue}/nomerges"),
+                &format!("{queue}/rq_affinity"),
                 "2",
-                "A node batches its writes, so the search for merges only costs CPU time.",
+                "A write completes on the core that submitted it.",
             );
-            if self.args.profile == TuneProfile::Latency {
-                self.set(
-                    &format!("{queue}/rq_affinity"),
-                    "2",
-                    "A write completes on the core that submitted it.",
-                );
-            }
         }
     }
 

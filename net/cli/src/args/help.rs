@@ -11,7 +11,7 @@ pub(super) const GLOBAL_OPTIONS: &str = "Global options";
 const INTRODUCTION: &str = "{about-with-newline}\n{usage-heading} {usage}\n";
 
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Node commands", &["dev", "quickstart", "start", "config"]),
+    ("Node commands", &["dev", "quickstart", "start", "config", "service"]),
     ("Topic and record commands", &["topic", "produce", "consume", "group", "queue", "transaction"]),
     ("Cluster commands", &["context", "status", "top", "client", "cluster", "mirror", "tiering", "backup"]),
     ("Security commands", &["security", "user", "acl", "quota"]),

@@ -10,7 +10,7 @@ use flumen_model::node::limits::{
     JOURNAL_BYTES_MIN, JOURNAL_FILES, JOURNALS_DISK_DIVISOR, RECORDS_SPACE_BYTES_MIN,
 };
 use flumen_model::{Code, Error, Result};
-use flumen_tuning::Space;
+use flumen_tuning::{Space, SpaceNeeds};
 
 /// Sizes the journals and the thresholds. Returns a warning if an existing directory's disk can never have
 /// space for records.
@@ -38,6 +38,20 @@ pub(super) fn fit(config: &mut Config, resources: &Resources, shards: u64) -> Re
         _ if !is_new => Ok(Some(requirement.message())),
         all if all > space.total => Err(Error::new(Code::InvalidSetting, requirement.message())),
         _ => Err(Error::new(Code::DiskFull, requirement.message())),
+    }
+}
+
+/// The free space that each drive of a sized node needs. An existing node already has its journals and its reserve.
+pub(super) fn needs(config: &Config, resources: &Resources) -> SpaceNeeds {
+    let limits = &config.limits;
+    let shards = u64::from(config.shards.unwrap_or(1)).div_ceil(config.data.all().len() as u64);
+    let preallocated = match resources.directory {
+        Directory::New => (limits.journal_bytes * shards).saturating_add(limits.disk_reserve_bytes),
+        _ => 0,
+    };
+    SpaceNeeds {
+        least: preallocated.saturating_add(limits.disk_refuse_bytes),
+        wanted: preallocated.saturating_add(limits.disk_warn_bytes),
     }
 }
 

@@ -1,8 +1,8 @@
 //! The sizing rules: from the configuration and the machine's resources to the effective configuration. No
 //! I/O. Explicit settings are kept. Only the cache grows beyond its default.
 
-use super::disk;
 use super::resources::{Directory, Resources};
+use super::{disk, placement};
 use crate::display::{bytes, count, counted};
 use crate::{Config, Cores, differences};
 use flumen_model::Result;
@@ -24,6 +24,8 @@ const LINKS_DIVISOR: u64 = 4;
 pub(super) struct Plan {
     /// The effective configuration.
     pub(super) config: Config,
+    /// The CPU of each core. A core without a shard would only spin, so there are no more than shards.
+    pub(super) cpus: Vec<usize>,
     /// Two log lines: the machine's resources, and the values chosen.
     pub(super) lines: [String; 2],
     /// Warnings for the operator.
@@ -39,13 +41,14 @@ impl Plan {
         let mut fitted = config.clone();
         let shards = shards(config, resources);
         fitted.shards = Some(shards);
-        if config.cores == Cores::Auto {
-            let mut cpus = adjacent_cpus(resources, cores(config, resources).min(shards.into()));
-            // Shard 0 holds the offset commits and the first partition. Its latency is lowest on the CPU that
-            // handles the disk's interrupts.
-            cpus.sort_by_key(|cpu| Some(*cpu) != resources.cpu_of_disk);
-            fitted.cores = Cores::List(cpus);
-        }
+        let cpus = match &config.cores {
+            Cores::List(listed) => listed.iter().copied().take(usize::from(shards).max(1)).collect(),
+            Cores::Auto => {
+                let cpus = choose_cpus(resources, shards, cores(config, resources));
+                fitted.cores = Cores::List(cpus.clone());
+                cpus
+            }
+        };
         // A process with a CPU quota must not spend it on spinning.
         let is_throttled =
             resources.cpu_milli.is_some_and(|milli| milli < 1000 * resources.cpus.len() as u64);
@@ -66,6 +69,7 @@ impl Plan {
         Ok(Plan {
             lines: [describe_resources(resources), describe_plan(config, &fitted, resources)],
             config: fitted,
+            cpus,
             warnings,
         })
     }
@@ -125,12 +129,18 @@ fn shards(config: &Config, resources: &Resources) -> u16 {
         .max(drives.into()) as u16
 }
 
-/// Picks adjacent CPUs around the one that this process is running on. If every container on a machine took
-/// the first CPUs, they would all compete for them.
-fn adjacent_cpus(resources: &Resources, count: usize) -> Vec<usize> {
-    let here = resources.cpus.iter().position(|cpu| Some(*cpu) == resources.cpu_here).unwrap_or(0);
-    let first = (here - here % count).min(resources.cpus.len() - count);
-    resources.cpus[first..first + count].to_vec()
+/// The CPUs for `cores = "auto"`. With fewer cores than shards, the first shard of each core decides.
+fn choose_cpus(resources: &Resources, shards: u16, cores_max: usize) -> Vec<usize> {
+    let mut drives = resources.numa_nodes_of_shards(shards.max(1));
+    drives.truncate(cores_max);
+    let allowed = Vec::from_iter(resources.cpus.iter().map(|cpu| resources.topology.cpu(*cpu)));
+    let mut cpus = placement::place(&allowed, &drives, resources.spread);
+    // Shard 0 holds the offset commits and the first partition. Its latency is lowest on the CPU that handles the
+    // disk's interrupts. Shards with drives on different NUMA nodes cannot exchange their CPUs.
+    if drives.iter().all(|node| *node == drives[0]) {
+        cpus.sort_by_key(|cpu| Some(*cpu) != resources.cpu_of_disk);
+    }
+    cpus
 }
 
 fn fit_caches(config: &mut Config, resources: &Resources, shards: u64) {

@@ -5,9 +5,10 @@ use super::ReadSuperblock;
 use super::cgroups::CgroupLimits;
 use super::interrupts;
 use crate::Config;
+use flumen_log::superblock::ShardLayout;
 use flumen_model::{Result, ShardId};
 use flumen_node::shard_dir;
-use flumen_tuning::{Fingerprint, Root, Space};
+use flumen_tuning::{Fingerprint, Root, Space, Topology, numa_node_of};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::path::Path;
 
@@ -21,8 +22,13 @@ const MEMORY_DISKS: [&str; 2] = ["zram", "ram"];
 pub(super) struct Resources {
     /// The CPUs allowed by the process's affinity and the configuration, in order.
     pub(super) cpus: Vec<usize>,
-    /// The CPU that this process is running on.
-    pub(super) cpu_here: Option<usize>,
+    pub(super) topology: Topology,
+    /// A number that is the same at each start of this node, and differs between the nodes of one machine.
+    pub(super) spread: usize,
+    /// The drive of each data directory.
+    pub(super) drives: Vec<Drive>,
+    /// The shards' directories, once the node is formatted.
+    pub(super) layout: Option<ShardLayout>,
     /// The CPU that handles the data disk's interrupts, if a single CPU handles all of them.
     pub(super) cpu_of_disk: Option<usize>,
     /// The cgroup CPU quota, in thousandths of a CPU.
@@ -39,6 +45,13 @@ pub(super) struct Resources {
     pub(super) durable_writes_per_second: Option<u64>,
     /// The state of the data directory.
     pub(super) directory: Directory,
+}
+
+/// The drive under a data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Drive {
+    pub(super) numa_node: Option<usize>,
+    pub(super) free_bytes: u64,
 }
 
 /// The state of a data directory.
@@ -64,9 +77,20 @@ impl Resources {
         let groups = CgroupLimits::of(&root);
         let memory = root.memory_bytes();
         let stored_on = Fingerprint::of_directory(&config.data);
+        let topology = Topology::read(&root);
+        let (directory, layout) = directory(&config.data, superblock);
+        let spaces =
+            Vec::from_iter(config.data.all().iter().map(|path| Space::of(&root.nearest_existing(path)).ok()));
+        let drives = config.data.all().iter().zip(&spaces).map(|(path, space)| Drive {
+            numa_node: numa_node_of(&root, path),
+            free_bytes: space.map_or(0, |space| space.free),
+        });
         Ok(Resources {
-            cpus: crate::cpus(config)?,
-            cpu_here: cpu_here(&root),
+            cpus: crate::cpus::cpus(config, &topology)?,
+            topology,
+            spread: spread(&root, config),
+            drives: drives.collect(),
+            layout,
             cpu_of_disk: match &stored_on.disks[..] {
                 [disk] => interrupts::cpu_of(&root, &disk.name),
                 _ => None,
@@ -75,16 +99,10 @@ impl Resources {
             memory_bytes: memory.into_iter().chain(groups.memory_bytes).min(),
             descriptors: raise_descriptors(),
             // Some filesystems, such as the kernel's virtual ones, report a size of 0.
-            space: config
-                .data
-                .all()
-                .iter()
-                .filter_map(|path| Space::of(&root.nearest_existing(path)).ok())
-                .filter(|space| space.total > 0)
-                .reduce(|one, other| Space {
-                    free: one.free.min(other.free),
-                    total: one.total.min(other.total),
-                }),
+            space: spaces.into_iter().flatten().filter(|space| space.total > 0).reduce(|one, other| Space {
+                free: one.free.min(other.free),
+                total: one.total.min(other.total),
+            }),
             memory_disk: config
                 .data
                 .all()
@@ -93,16 +111,30 @@ impl Resources {
             durable_writes_per_second: flumen_tuning::load_profile_file(&config.profile_file())
                 .filter(|profile| profile.mismatch(&stored_on).is_none())
                 .and_then(|profile| profile.durable_writes_per_second()),
-            directory: directory(&config.data, superblock),
+            directory,
         })
+    }
+
+    /// The NUMA node of each shard's drive. For a new node, it predicts the directory that the shard will get.
+    pub(super) fn numa_nodes_of_shards(&self, shards: u16) -> Vec<Option<usize>> {
+        let free = Vec::from_iter(self.drives.iter().map(|drive| drive.free_bytes));
+        let layout = self.layout.clone().unwrap_or_else(|| ShardLayout::default().extended(0..shards, &free));
+        (0..shards).map(|shard| self.drives.get(layout.directory_of(ShardId(shard)))?.numa_node).collect()
     }
 }
 
-/// Reads field 39 of proc_pid_stat(5). Field 2 is the process name in parentheses, which can contain any
-/// character.
-fn cpu_here(root: &Root) -> Option<usize> {
-    let stat = root.text("/proc/self/stat")?;
-    stat.rsplit_once(") ")?.1.split(' ').nth(39 - 3)?.parse().ok()
+/// The directory's id would do, but a new node has none yet. Containers have the same paths, and differ in their
+/// host names or ports. The initial members of a cluster get consecutive numbers, which never collide.
+fn spread(root: &Root, config: &Config) -> usize {
+    let (identity, offset) = match config.number().filter(|_| !config.initial_cluster.is_empty()) {
+        Some(node) => (format!("{:?}", config.initial_cluster), node.0),
+        None => {
+            let host = root.text("/proc/sys/kernel/hostname").unwrap_or_default();
+            let data = std::path::absolute(&*config.data).unwrap_or_default();
+            (format!("{host} {} {}", config.native, data.display()), 0)
+        }
+    };
+    crc32c::crc32c(identity.as_bytes()) as usize + offset as usize
 }
 
 /// Many systems start programs with a soft limit of 1,024 for compatibility, and expect programs that need
@@ -127,12 +159,11 @@ fn memory_disk(Fingerprint { filesystem, disks, .. }: Fingerprint) -> Option<Str
     disks.into_iter().map(|disk| disk.name).find(|name| is_memory(name))
 }
 
-fn directory(data: &Path, superblock: ReadSuperblock) -> Directory {
+fn directory(data: &Path, superblock: ReadSuperblock) -> (Directory, Option<ShardLayout>) {
     if !shard_dir(data, ShardId(0)).exists() {
-        return Directory::New;
+        return (Directory::New, None);
     }
-    superblock(data).map_or(Directory::PartlyFormatted, |found| Directory::Formatted {
-        shards: found.shards,
-        journals_bytes: found.journal_file_bytes * u64::from(found.journal_files) * u64::from(found.shards),
-    })
+    let Some(found) = superblock(data) else { return (Directory::PartlyFormatted, None) };
+    let journals_bytes = found.journal_file_bytes * u64::from(found.journal_files) * u64::from(found.shards);
+    (Directory::Formatted { shards: found.shards, journals_bytes }, Some(found.layout))
 }

@@ -1,7 +1,7 @@
 //! Tests of sizing: a golden file for example machines, and properties that hold on any machine.
 
 use super::plan::Plan;
-use super::resources::{Directory, Resources};
+use super::resources::{Directory, Drive, Resources};
 use crate::{Config, Cores, LoadedConfig, Override};
 use flumen_model::Code;
 use flumen_model::node::limits::{JOURNAL_BYTES_MIN, Limits};
@@ -16,7 +16,10 @@ const GIB: u64 = 1 << 30;
 fn machine(cpus: usize) -> Resources {
     Resources {
         cpus: (0..cpus).collect(),
-        cpu_here: Some(0),
+        topology: Default::default(),
+        spread: 0,
+        drives: vec![Drive { numa_node: None, free_bytes: GIB }],
+        layout: None,
         cpu_of_disk: None,
         cpu_milli: None,
         memory_bytes: Some(64 * GIB),
@@ -58,22 +61,12 @@ fn machines() -> Vec<(&'static str, Settings, Resources)> {
         (
             "a container with --cpus=2 and 4 GiB on a host with 64 CPUs",
             vec![],
-            Resources {
-                cpu_here: Some(43),
-                cpu_milli: Some(2000),
-                memory_bytes: Some(4 * GIB),
-                ..machine(64)
-            },
+            Resources { spread: 21, cpu_milli: Some(2000), memory_bytes: Some(4 * GIB), ..machine(64) },
         ),
         (
             "a container with --cpus 0.5 and 256 MiB",
             vec![],
-            Resources {
-                cpu_here: Some(1),
-                cpu_milli: Some(500),
-                memory_bytes: Some(256 * MIB),
-                ..machine(4)
-            },
+            Resources { spread: 1, cpu_milli: Some(500), memory_bytes: Some(256 * MIB), ..machine(4) },
         ),
         (
             "an old directory of 64 shards in a container with two CPUs",
@@ -138,7 +131,7 @@ fn machines() -> Vec<(&'static str, Settings, Resources)> {
         (
             "a machine that reports no resources",
             vec![],
-            Resources { cpu_here: None, memory_bytes: None, space: None, ..machine(1) },
+            Resources { memory_bytes: None, space: None, ..machine(1) },
         ),
     ]
 }
@@ -232,14 +225,21 @@ fn lowered_thresholds_never_need_more_space_than_the_previous_release() {
 
 #[test]
 fn containers_on_one_host_do_not_all_take_its_first_cpus() {
-    let taken = |here| {
-        let resources = Resources { cpu_here: Some(here), cpu_milli: Some(3000), ..machine(8) };
+    let taken = |spread| {
+        let resources = Resources { spread, cpu_milli: Some(3000), ..machine(8) };
         Plan::of(&Config::default(), &resources).unwrap().config.cores
     };
-    assert_eq!(taken(1), Cores::List(vec![0, 1, 2]));
-    assert_eq!(taken(4), Cores::List(vec![3, 4, 5]));
-    assert_eq!(taken(7), Cores::List(vec![5, 6, 7]));
-    assert_eq!(taken(99), Cores::List(vec![0, 1, 2]), "a CPU outside the allowed set");
+    assert_eq!(taken(0), Cores::List(vec![0, 1, 2]));
+    assert_eq!(taken(1), Cores::List(vec![3, 4, 5]));
+    assert_eq!(taken(98), Cores::List(vec![0, 1, 2]));
+}
+
+#[test]
+fn a_new_node_knows_the_drive_that_each_shard_will_get() {
+    let drives =
+        [(1, 3 * GIB), (0, GIB)].map(|(node, free_bytes)| Drive { numa_node: Some(node), free_bytes });
+    let resources = Resources { drives: drives.into(), ..machine(8) };
+    assert_eq!(resources.numa_nodes_of_shards(4), [1, 0, 1, 1].map(Some));
 }
 
 #[test]
@@ -261,7 +261,10 @@ prop_compose! {
     ) -> Resources {
         Resources {
             cpus: (first..first + cpus).collect(),
-            cpu_here: Some(here),
+            topology: Default::default(),
+            spread: here,
+            drives: vec![Drive { numa_node: None, free_bytes: GIB }],
+            layout: None,
             cpu_of_disk: Some(here / 2),
             cpu_milli: milli,
             memory_bytes: memory,

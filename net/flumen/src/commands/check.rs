@@ -1,11 +1,12 @@
 //! `flumen check`, `repair` and `finalize`, which work on a stopped node's data directory. The node crate
 //! does the work; this file calls it and prints the results.
 
-use crate::{logging, machine};
+use crate::{logging, machine, owner};
 use flumen_cli::args::node::{CheckArgs, FinalizeArgs, RepairArgs};
 use flumen_cli::exit::Exit;
 use flumen_cli::print::table::{Align, Table};
 use flumen_cli::print::{OutputFormat, json_keys, label, note, units};
+use flumen_config::{Config, sizing};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use flumen_node::DataPaths;
@@ -349,13 +350,19 @@ impl RepairResult {
 pub(crate) fn repair(args: &RepairArgs, output: OutputFormat) -> Result<Exit> {
     let path = &directories(&args.directories)?;
     logging::start_default()?;
+    owner::create_files_as_owner_of(path);
+    // The default thresholds would call a small disk full.
+    let sized =
+        sizing::limits(&Config { data: path.clone(), ..Config::default() }, machine::read_superblock)?;
+    let Limits { disk_warn_bytes, disk_refuse_bytes, disk_reserve_bytes, .. } = sized;
     let mut repaired = RepairResult { directory: path.to_path_buf(), ..RepairResult::default() };
     let result = args.accept_loss.iter().try_for_each(|lost| {
         let name = format!("{}/{}", lost.topic, lost.partition);
         let partition = lost.partition.0;
         let machine = machine::for_tool(false)?;
         let topic = lost.topic.clone();
-        let limits = Limits::production();
+        let limits =
+            Limits { disk_warn_bytes, disk_refuse_bytes, disk_reserve_bytes, ..Limits::production() };
         let outcome = flumen_real_node::accept_loss(machine, path.clone(), limits, topic, lost.partition)
             .inspect_err(|_| note(&format!("failed to repair {name}")))?;
         repaired.accepted.push(name);
@@ -387,6 +394,7 @@ struct FinalizeResult {
 /// `flumen finalize`
 pub(crate) fn finalize(args: &FinalizeArgs, output: OutputFormat) -> Result<()> {
     let directory = directory(&args.directory)?.to_path_buf();
+    owner::create_files_as_owner_of(&directory);
     let changed = flumen_real_node::finalize(machine::for_tool(false)?, directory.clone())?;
     output.print(&FinalizeResult { directory, changed }, |done| {
         let what = match done.changed {

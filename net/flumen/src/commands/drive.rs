@@ -1,6 +1,6 @@
 //! `flumen drive`. The node crate does the work; this file reads the configuration and prints the result.
 
-use super::expand::require_owner;
+use crate::owner::require_owner;
 use crate::{machine, start};
 use flumen_cli::args::drive::{DriveArgs, DriveCommand};
 use flumen_cli::print::{OutputFormat, note, progress, units};
@@ -26,6 +26,9 @@ pub(super) fn run(command: &DriveCommand, output: OutputFormat) -> Result<()> {
         Error::new(Code::InvalidRequest, message)
     })?;
     require_owner(&config.data)?;
+    if matches!(command, DriveCommand::Replace { .. }) {
+        start::require_mount(directory, "mount the new drive there first")?;
+    }
     if matches!(command, DriveCommand::Replace { .. }) && config.security.is_some() {
         // The formatting would create it readable for all users. It reports a failure itself.
         let _ = start::create_directory(directory, true);

@@ -1,16 +1,15 @@
 //! `flumen expand`. The node crate does the work; this file reads the configuration and prints the result.
 
+use crate::owner::require_owner;
 use crate::{machine, start};
 use flumen_cli::args::node::ConfigArgs;
 use flumen_cli::print::table::{Align, Table};
 use flumen_cli::print::{OutputFormat, note, progress, units};
 use flumen_config::LoadedConfig;
 use flumen_config::sizing;
-use flumen_model::{Code, Error, Result};
+use flumen_model::Result;
 use flumen_node::Expansion;
 use serde::Serialize;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 
 #[derive(Serialize)]
 struct ExpandResult {
@@ -27,6 +26,7 @@ struct DirectoryResult {
 
 pub(crate) fn run(args: &ConfigArgs, output: OutputFormat) -> Result<()> {
     let config = LoadedConfig::read(args.config.as_deref(), &args.overrides())?.config;
+    start::require_mounts(&config)?;
     require_owner(&config.data)?;
     start::prepare_other_drives(&config)?.iter().for_each(|warning| note(warning));
     let data = config.data.clone();
@@ -65,20 +65,4 @@ pub(crate) fn run(args: &ConfigArgs, output: OutputFormat) -> Result<()> {
         format!("{table}Added {}. {next}\n", units::counted(added.into(), "shard"))
     });
     Ok(())
-}
-
-/// The node could not open journals that another user, usually root, has created.
-pub(super) fn require_owner(data: &Path) -> Result<()> {
-    let message = match data.join("shard-00").metadata().map(|metadata| metadata.uid()) {
-        Ok(owner) if owner == rustix::process::geteuid().as_raw() => return Ok(()),
-        Ok(owner) => format!(
-            "the node in {} runs as another user; run this command with sudo -u '#{owner}'",
-            data.display()
-        ),
-        Err(error) => format!(
-            "failed to find a node in {}: {error}; check its mount, and list new directories last",
-            data.display()
-        ),
-    };
-    Err(Error::new(Code::InvalidRequest, message))
 }

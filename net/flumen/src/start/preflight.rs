@@ -4,11 +4,54 @@
 use flumen_config::{Config, comma_warning};
 use flumen_model::{Code, Error, Result};
 use flumen_node::{DataPaths, DriveRecords, code_of};
+use flumen_tuning::Root;
+use flumen_tuning::service::ExpectedMounts;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
+
+/// The file with which the unit sets `require_existing` after the first start.
+const STARTED_MARKER: &str = "/var/lib/flumen-node/environment";
+
+/// Refuses to put data on the system disk in place of a drive that is not mounted. systemd retries this error.
+pub(crate) fn require_mounts(config: &Config) -> Result<()> {
+    let records = drive_records(&config.data);
+    let has_node = config.data.join("shard-00").exists();
+    for (index, directory) in config.data.all().iter().enumerate() {
+        // By hand, a node starts wherever its files are.
+        if records.state(index).has_failed || !(is_service() || is_empty(directory)) {
+            continue;
+        }
+        let remedy = match index > 0 && has_node {
+            true => {
+                "check that its disk is mounted. If the drive is lost, run `flumen drive fail` to start without it"
+            }
+            false => {
+                "check that its disk is mounted. If that drive is no longer meant to be there, see \"Drives \
+                under systemd\" in docs/reference/hardware.md"
+            }
+        };
+        require_mount(directory, remedy)?;
+    }
+    Ok(())
+}
+
+/// Fails if /etc/fstab, a mount unit or the unit's drop-in expects a drive above a directory, and none is mounted.
+pub(crate) fn require_mount(directory: &Path, remedy: &str) -> Result<()> {
+    let Some(point) = ExpectedMounts::read(&Root::system()).missing(directory) else { return Ok(()) };
+    let (directory, point) = (directory.display(), point.display());
+    Err(Error::new(
+        Code::NotReady,
+        format!("{directory} belongs on the drive at {point}, which is not mounted; {remedy}"),
+    ))
+}
+
+fn drive_records(first: &Path) -> DriveRecords {
+    let entries = fs::read_dir(first).into_iter().flatten();
+    DriveRecords(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
+}
 
 /// Checks the data directories after the first, and returns warnings on commas and shared filesystems. The
 /// node detects a missing mount by itself, so a directory that is missing or empty is left to it.
@@ -19,11 +62,7 @@ pub(crate) fn prepare_other_drives(config: &Config) -> Result<Vec<String>> {
     let device = |path: &Path| {
         std::path::absolute(path).ok()?.ancestors().find_map(|dir| Some(dir.metadata().ok()?.dev()))
     };
-    let names = fs::read_dir(&all[0])
-        .into_iter()
-        .flatten()
-        .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    let records = DriveRecords(names.collect());
+    let records = drive_records(&config.data);
     for (index, path) in all.iter().enumerate().skip(1).filter(|(index, _)| !records.state(*index).has_failed)
     {
         if !is_empty(path) {
@@ -56,10 +95,11 @@ pub(super) fn prepare_data_directory(config: &Config, data: &Path, must_exist: b
         create_directory(data, config.security.is_some())
             .map_err(|error| refused("failed to create", data, &error))?;
     } else if is_empty(data) {
+        let is_set_by_unit = is_service() && Path::new(STARTED_MARKER).exists();
         let message = format!(
-            "{} is empty or missing, and require_existing is set; check that its disk is mounted, or \
-             clear the setting to format it",
-            data.display()
+            "{} is empty or missing, and require_existing is set; check that its disk is mounted, or {} to format it",
+            data.display(),
+            if is_set_by_unit { format!("delete {STARTED_MARKER}") } else { "clear the setting".to_owned() }
         );
         return Err(Error::new(Code::NotReady, message));
     }
@@ -104,12 +144,9 @@ fn refused(doing: &str, data: &Path, error: &io::Error) -> Error {
     };
     let data = data.display();
     let hint = if code == Code::LimitReached && is_service() {
-        format!(
-            "; the unit's user must own it, and the unit must allow it: RequiresMountsFor={data} and \
-             ReadWritePaths={data} in a drop-in, as in systemd/data-directory.conf"
-        )
+        "; the unit's user must own it, and the unit must allow it: run `sudo flumen service install`"
     } else {
-        String::new()
+        ""
     };
     Error::new(code, format!("{doing} {data}: {error}{hint}"))
 }

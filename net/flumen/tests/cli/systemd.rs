@@ -1,8 +1,8 @@
 //! Tests of the packaging: systemd, where installed, accepts and rates the unit; the unit grants what the
 //! node needs; and the sample configuration matches the binary's.
 
-use crate::common::output_text;
 use crate::common::skip::skip;
+use crate::common::{FLUMEN, Node, assert_output, output_text};
 use std::fs;
 use std::io::Read;
 use std::os::fd::OwnedFd;
@@ -59,7 +59,12 @@ fn systemd_accepts_the_unit_with_another_data_directory() {
     let (directory, path) = installed();
     let drop_ins = directory.path().join("flumen.service.d");
     fs::create_dir(&drop_ins).unwrap();
-    fs::copy(packaging("data-directory.conf"), drop_ins.join("data-directory.conf")).unwrap();
+    let file = directory.path().join("flumen.toml");
+    fs::write(&file, "data = ['/srv/100% a', \"/run/user/o'b\"]\ntiering.folders = ['/mnt/old, cold/x']")
+        .unwrap();
+    let printed = flumen(&["service", "print", "--config", file.to_str().unwrap()]);
+    assert!(output_text(&printed).contains("ReadWritePaths=\"-/srv/100%% a\""), "{}", output_text(&printed));
+    fs::write(drop_ins.join("50-flumen.conf"), printed.stdout).unwrap();
     let Some(output) = analyze(&["verify", "--man=no", path.to_str().unwrap()]) else { return };
     let text = output_text(&output);
     let about_it: Vec<&str> = text.lines().filter(|line| line.contains("flumen")).collect();
@@ -79,19 +84,15 @@ fn a_directory_that_the_unit_does_not_allow_is_refused_with_the_remedy() {
         }
         command.output().unwrap()
     };
-    let drop_in = fs::read_to_string(packaging("data-directory.conf")).unwrap();
     for service in [true, false] {
         let output = start(service);
         assert_eq!(output.status.code(), Some(77), "{}", output_text(&output));
-        for setting in ["RequiresMountsFor=", "ReadWritePaths="] {
-            assert!(drop_in.lines().any(|line| line.starts_with(setting)));
-            assert_eq!(
-                output_text(&output).contains(&format!("{setting}{data}")),
-                service,
-                "{}",
-                output_text(&output)
-            );
-        }
+        assert_eq!(
+            output_text(&output).contains("flumen service install"),
+            service,
+            "{}",
+            output_text(&output)
+        );
     }
 }
 
@@ -158,7 +159,9 @@ fn the_unit_allows_everything_that_a_node_needs() {
         assert_eq!(value(bound), "infinity", "threads grow with the cores");
     }
     assert!(value("WatchdogSec").parse::<u32>().unwrap() > 0);
-    assert!(value("StateDirectory").split(' ').any(|name| name == "flumen"));
+    assert_eq!(value("ReadWritePaths"), "-/var/lib/flumen");
+    // Both would stop the node with its drive, and never retry a late mount.
+    assert!(!unit.contains("\nRequiresMountsFor=") && value("StateDirectory") == "flumen-node");
 }
 
 #[test]
@@ -255,4 +258,67 @@ fn tune_check_prints_json_and_uses_its_own_exit_codes() {
     assert!(matches!(output.status.code(), Some(0 | 3)), "{}", output_text(&output));
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["schema"], 1);
+}
+
+#[test]
+fn a_reload_fails_for_a_file_that_is_invalid_with_the_nodes_flags() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("flumen.toml");
+    // Only the flag makes this address valid.
+    let valid = "native = '0.0.0.0:0'\nkafka = 'off'\nshards = 1\njournal_bytes = '64MiB'\nlimits.disk_reserve_bytes = 0";
+    fs::write(&file, valid).unwrap();
+    let mut command = Command::new(FLUMEN);
+    command
+        .args(["start", "--native", "127.0.0.1:0", "--config"])
+        .arg(&file)
+        .arg("--data")
+        .arg(directory.path().join("d"));
+    let mut node =
+        command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::null()).spawn().unwrap();
+    node.stdout.as_mut().unwrap().read_exact(&mut [0; 5]).unwrap();
+    let reload = || flumen(&["service", "reload", &node.id().to_string()]);
+    let accepted = reload();
+    fs::write(&file, "coers = 1").unwrap();
+    let refused = reload();
+    let has_survived = node.try_wait().unwrap().is_none();
+    node.kill().unwrap();
+    node.wait().unwrap();
+    assert!(accepted.status.success() && has_survived, "{}", output_text(&accepted));
+    assert_output(&refused, 78, "unknown key");
+}
+
+#[test]
+fn root_leaves_a_directory_to_its_owner() {
+    const OWNER: u32 = 4321;
+    let directory = tempfile::tempdir().unwrap();
+    if std::os::unix::fs::chown(directory.path(), Some(OWNER), Some(OWNER)).is_err() {
+        return skip("only root can give a directory away");
+    }
+    let node = Node::start(directory.path());
+    node.ok(&["topic", "create", "t"]);
+    assert!(node.ok(&["status"]).contains("\nNUMA node "));
+    drop(node);
+    let data = directory.path().to_str().unwrap();
+    assert_output(&flumen(&["expand", "--data", data, "--shards", "3"]), 0, "Added");
+    let others = Command::new("find").args([data, "!", "-uid", &OWNER.to_string()]).output().unwrap();
+    assert_eq!(output_text(&others), "");
+}
+
+#[test]
+fn a_missing_mount_of_fstab_is_never_formatted_and_is_retried() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = r#"
+        mkdir drive && echo "UUID=1 $PWD/drive ext4 nofail 0 0" >fstab && mount --bind fstab /etc/fstab && echo started
+        "$0" start --data first --data drive/flumen --native 127.0.0.1:0 --kafka off"#;
+    let mut command = Command::new("timeout");
+    let output = command
+        .args(["20", "unshare", "--mount", "bash", "-ec", script, FLUMEN])
+        .current_dir(&directory)
+        .output()
+        .unwrap();
+    if !output.stdout.starts_with(b"started") {
+        return skip("no mount namespace, or no /etc/fstab");
+    }
+    assert_output(&output, 75, "which is not mounted");
+    assert!(!directory.path().join("first").exists() && !directory.path().join("drive/flumen").exists());
 }

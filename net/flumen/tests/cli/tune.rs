@@ -73,9 +73,9 @@ fn cores_and_data_come_from_the_nodes_configuration_unless_flags_set_them() {
     assert_output(&plan(&["--config", &file]), 0, "under /b;");
     assert_output(&plan(&["--config", &file, "--cores", "0-4"]), 0, "0-7 → 5");
     assert_output(&plan(&["--config", &file, "--data", "/c,/d"]), 0, "under /d;");
-    assert!(
-        output_text(&flumen(&["tune", "check", "--root", root, "--config", &file])).contains("--data /b")
-    );
+    assert!(output_text(&flumen(&["tune", "check", "--root", root, "--config", &file])).contains("\n/b on "));
+    put("etc/flumen/flumen.toml", "data = '/e'");
+    assert_output(&flumen(&["tune", "check", "--root", root]), 0, "/e on ");
     let invalid = put("etc/flumen/flumen.toml", "coers = 1");
     assert_output(&plan(&[]), 0, "ignoring the node's configuration");
     assert_output(&plan(&["--config", &invalid]), 78, "unknown key");

@@ -80,3 +80,12 @@ fn a_doubtful_choice_of_cores_is_named() {
         assert!(cpus == expected && notes.contains(note), "{cpus}: {notes}");
     }
 }
+
+#[test]
+fn the_siblings_of_shards_get_interrupts_only_if_no_other_cpu_is_left() {
+    let path = |cpu| format!("/sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list");
+    let siblings = Vec::from_iter((0..8).map(|cpu| (path(cpu), format!("{}-{}", cpu & !1, cpu | 1))));
+    let files = Vec::from_iter(siblings.iter().map(|(path, list)| (path.as_str(), list.as_str())));
+    assert_eq!(placement(&["q0 q1 q2 q3"], Some("2,4"), &files).0, "0167");
+    assert_eq!(placement(&["q0 q1 q2 q3"], Some("0,2,4,6"), &files).0, "1357");
+}

@@ -1,0 +1,176 @@
+//! The installation of the drop-in, and its comparison with the installed files.
+
+use super::drop_in::{DEFAULT_DATA, DropIn, HEADER, ServiceNeeds};
+use super::mounts::ExpectedMounts;
+use super::unit_files::{LOCAL_UNITS, UnitFile, UnitFiles, logical_lines, setting, word, words};
+use crate::root::Root;
+use serde::Serialize;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+const FILE_NAME: &str = "50-flumen.conf";
+/// With these settings, which the manual of 0.1.3 advised, systemd stops the node when one path fails.
+const STRICT_KEYS: [&str; 2] = ["RequiresMountsFor", "ReadWritePaths"];
+const INSTALL: &str = "Run `sudo flumen service install`, and restart the node.";
+
+/// The result of [`install`].
+#[derive(Debug, Default, Serialize)]
+pub struct Installation {
+    /// The files that were created or changed.
+    pub changed: Vec<PathBuf>,
+    /// What is left for the operator to do.
+    pub warnings: Vec<String>,
+}
+
+/// A fault in the unit's files.
+pub(crate) struct Problem {
+    pub(crate) description: String,
+    pub(crate) remedy: String,
+}
+
+/// Writes the drop-ins, and comments out the settings of other drop-ins that they replace.
+///
+/// # Errors
+/// The configuration has an unsuitable path, or a file cannot be written.
+pub fn install(root: &Root, needs: &ServiceNeeds) -> io::Result<Installation> {
+    let drop_in =
+        DropIn::of(root, needs).map_err(|cause| io::Error::new(io::ErrorKind::InvalidInput, cause))?;
+    let files = UnitFiles::read(root);
+    let path_for = |unit: &str| Path::new(LOCAL_UNITS).join(format!("{unit}.service.d/{FILE_NAME}"));
+    let own = generated(&files).map_or_else(|| path_for("flumen"), |file| file.path.clone());
+    // The new settings come first, so that an interruption never leaves the node with neither.
+    let mut texts = vec![(own, drop_in.text()), (path_for("flumen-tune"), drop_in.tuner_text())];
+    let replaced = Replaced { needs, drop_in: &drop_in, mounts: ExpectedMounts::read(root) };
+    texts.extend(
+        handwritten(&files).filter_map(|file| Some((file.path.clone(), replaced.remove_from(file)?))),
+    );
+    let mut installation = Installation::default();
+    for (path, text) in texts {
+        if root.text(&path).as_deref() != Some(text.trim()) {
+            let failed = |error: io::Error| {
+                io::Error::new(error.kind(), format!("failed to write {}: {error}", path.display()))
+            };
+            write_durably(&root.path(&path), &text).map_err(failed)?;
+            installation.changed.push(path);
+        }
+    }
+    let left = problems(root, &UnitFiles::read(root), needs).into_iter();
+    installation.warnings.extend(left.map(|problem| format!("{}. {}", problem.description, problem.remedy)));
+    Ok(installation)
+}
+
+/// The faults of the installed files, the worst first.
+pub(crate) fn problems(root: &Root, files: &UnitFiles, needs: &ServiceNeeds) -> Vec<Problem> {
+    let drop_in = match DropIn::of(root, needs) {
+        Ok(drop_in) => drop_in,
+        Err(description) => {
+            return vec![Problem { description, remedy: "Correct the configuration.".to_owned() }];
+        }
+    };
+    let replaced = Replaced { needs, drop_in: &drop_in, mounts: ExpectedMounts::read(root) };
+    let mut problems = Vec::new();
+    let mut add =
+        |description, remedy: &str| problems.push(Problem { description, remedy: remedy.to_owned() });
+    for file in handwritten(files) {
+        if replaced.remove_from(file).is_some() {
+            add(format!("{} stops the node when a drive or folder fails", file.path.display()), INSTALL);
+        }
+    }
+    match generated(files) {
+        None if !drop_in.is_empty() => add("the drop-in is missing".to_owned(), INSTALL),
+        Some(file) if settings(&file.text) != settings(&drop_in.text()) => {
+            add(
+                format!("{} is stale: the configuration or the mounts have changed", file.path.display()),
+                INSTALL,
+            );
+        }
+        _ => {}
+    }
+    for (file, key) in handwritten(files).flat_map(|file| STRICT_KEYS.map(|key| (file, key))) {
+        let paths = file.values(key).into_iter().flat_map(|value| words(&value));
+        for path in paths.filter(|path| !path.starts_with('-') && !replaced.covers(key, path)) {
+            add(
+                format!("{key}={path} in {} stops the node when that path is missing", file.path.display()),
+                "List a folder of tiered storage in `tiering.folders`, and run `sudo flumen service install`. \
+                 Remove any other path that the node can run without.",
+            );
+        }
+    }
+    if let Some(unit) = files.unit.as_ref().filter(|unit| !unit.values(STRICT_KEYS[0]).is_empty()) {
+        add(
+            format!("{} never retries a late mount", unit.path.display()),
+            "Replace it with the unit of this release.",
+        );
+    }
+    problems
+}
+
+fn generated(files: &UnitFiles) -> Option<&UnitFile> {
+    files.drop_ins.iter().find(|file| file.text.starts_with(HEADER))
+}
+
+fn handwritten(files: &UnitFiles) -> impl Iterator<Item = &UnitFile> {
+    files.drop_ins.iter().filter(|file| !file.text.starts_with(HEADER))
+}
+
+fn settings(text: &str) -> Vec<(&str, &str)> {
+    text.lines().filter_map(setting).collect()
+}
+
+/// The settings of other drop-ins that a generated one makes unnecessary.
+struct Replaced<'a> {
+    needs: &'a ServiceNeeds,
+    drop_in: &'a DropIn,
+    mounts: ExpectedMounts,
+}
+
+impl Replaced<'_> {
+    fn covers(&self, key: &str, path: &str) -> bool {
+        let path = self.mounts.resolve(Path::new(path.trim_start_matches('-')));
+        if key == "ReadWritePaths" {
+            return path.starts_with(DEFAULT_DATA)
+                || self.drop_in.writable.iter().any(|outer| path.starts_with(outer));
+        }
+        self.needs
+            .data
+            .iter()
+            .chain(&self.needs.folders)
+            .any(|used| self.mounts.resolve(used).starts_with(&path))
+    }
+
+    /// The text of a file with those settings commented out; `None` if it has none.
+    fn remove_from(&self, file: &UnitFile) -> Option<String> {
+        let mut lines = Vec::new();
+        let mut has_changed = false;
+        for line in logical_lines(&file.text) {
+            let (key, value) =
+                setting(&line).filter(|(key, _)| STRICT_KEYS.contains(key)).unwrap_or_default();
+            let (covered, kept): (Vec<_>, Vec<_>) =
+                words(value).into_iter().partition(|path| self.covers(key, path));
+            if covered.is_empty() {
+                lines.push(line);
+                continue;
+            }
+            has_changed = true;
+            lines.push(format!("# Replaced by `flumen service install`: {line}"));
+            lines.extend(kept.iter().map(|path| format!("{key}={}", word(path))));
+        }
+        has_changed.then(|| lines.join("\n") + "\n")
+    }
+}
+
+/// The node's user must be able to read the file, whatever the umask.
+fn write_durably(path: &Path, text: &str) -> io::Result<()> {
+    let directory = path.parent().expect("a drop-in is in a directory");
+    fs::create_dir_all(directory)?;
+    fs::set_permissions(directory, Permissions::from_mode(0o755))?;
+    let partial = path.with_extension("partial");
+    let mut file = File::create(&partial)?;
+    file.set_permissions(Permissions::from_mode(0o644))?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(&partial, path)?;
+    File::open(directory)?.sync_all()
+}

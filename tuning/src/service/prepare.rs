@@ -1,0 +1,91 @@
+//! The creation of the data directories for the service's user. `StateDirectory=` would do that, but it also
+//! requires the directory's mount.
+
+use super::drop_in::{DEFAULT_DATA, ServiceNeeds, drives_of};
+use super::mounts::ExpectedMounts;
+use super::unit_files::UnitFiles;
+use crate::root::Root;
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+use std::process::Command;
+
+/// Gives the service its data directories, and returns a sentence for each step that it took or that failed.
+/// `is_start` says that systemd is about to start the node, and that no operator is watching.
+pub fn prepare(needs: &ServiceNeeds, is_start: bool) -> Vec<String> {
+    let root = Root::system();
+    let mounts = ExpectedMounts::read(&root);
+    let user = UnitFiles::read(&root).user();
+    let mut log = Vec::new();
+    let default = Path::new(DEFAULT_DATA);
+    let others = needs.data.iter().map(AsRef::as_ref).filter(|directory| *directory != default);
+    for directory in others.chain([default]).filter(|directory| mounts.missing(directory).is_none()) {
+        // A missing directory outside any known drive may still mean a missing mount.
+        let may_create = !is_start || directory == default || !drives_of(&mounts, directory).is_empty();
+        match hand_over(directory, &user, may_create) {
+            Ok(false) => {}
+            Ok(true) => log.push(format!("gave {} to the user {user}", directory.display())),
+            Err(error) => {
+                log.push(format!("failed to give {} to the user {user}: {error}", directory.display()))
+            }
+        }
+    }
+    log
+}
+
+/// Creates a data directory if that is allowed, and makes `user` its owner. Returns whether it changed anything.
+fn hand_over(directory: &Path, user: &str, may_create: bool) -> io::Result<bool> {
+    if !directory.is_absolute() || !is_named_by_root(directory, 0) {
+        return Ok(false);
+    }
+    match fs::symlink_metadata(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound && may_create => fs::create_dir_all(directory)?,
+        _ => {}
+    }
+    // The node reports a directory that is missing or broken.
+    let Ok(directory) = directory.canonicalize() else { return Ok(false) };
+    let Some(&owner) = ids_of(user, "-u").first() else {
+        return Err(io::Error::other("there is no such user"));
+    };
+    if directory.metadata()?.uid() == owner {
+        return Ok(false);
+    }
+    let names = Root::system().list(&directory);
+    let is_nodes = |name: &String| {
+        ["super.", "drive.", "shard-", "device-profile."].iter().any(|start| name.starts_with(start))
+    };
+    // A mistake in `data` must not give other files away.
+    if !names.iter().all(|name| name == "lost+found") && !names.iter().any(is_nodes) {
+        return Ok(false);
+    }
+    // chown does not follow links, and changes the directory itself last, so an interrupted run is repeated.
+    run(Command::new("chown").args(["-R", "--", &format!("{user}:")]).arg(&directory))?;
+    fs::set_permissions(&directory, Permissions::from_mode(0o700)).map(|()| true)
+}
+
+/// Whether only root decides where a path leads. Otherwise a symbolic link could make root give away any directory.
+fn is_named_by_root(path: &Path, depth: usize) -> bool {
+    const DEPTH_MAX: usize = 8;
+    path.ancestors().all(|part| match (fs::symlink_metadata(part), fs::read_link(part)) {
+        (Err(_), _) => true,
+        (Ok(link), Ok(target)) => {
+            link.uid() == 0 && depth < DEPTH_MAX && is_named_by_root(&part.with_file_name(target), depth + 1)
+        }
+        (Ok(found), Err(_)) => found.uid() == 0 || part == path,
+    })
+}
+
+/// The numbers that `id` prints for a user with a flag, such as `-u`; none for an unknown user.
+pub(crate) fn ids_of(user: &str, flag: &str) -> Vec<u32> {
+    let output = run(Command::new("id").args([flag, "--", user])).unwrap_or_default();
+    output.split_whitespace().filter_map(|number| number.parse().ok()).collect()
+}
+
+fn run(command: &mut Command) -> io::Result<String> {
+    let output = command.output()?;
+    if !output.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

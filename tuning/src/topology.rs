@@ -1,0 +1,71 @@
+//! The CPU topology of a machine: the physical core and the NUMA node of each CPU.
+
+use crate::check::cpu::{CPUS, parse_list};
+use crate::root::Root;
+use std::collections::{BTreeMap, BTreeSet};
+
+const NODES: &str = "/sys/devices/system/node";
+
+/// One hardware thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cpu {
+    /// The kernel's number.
+    pub id: usize,
+    /// The lowest CPU of the same physical core.
+    pub physical_core: usize,
+    /// Its NUMA node.
+    pub numa_node: usize,
+}
+
+/// The CPUs of a machine. One that it does not list is a physical core of its own, on NUMA node 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Topology {
+    cpus: BTreeMap<usize, Cpu>,
+    isolated: BTreeSet<usize>,
+}
+
+impl Topology {
+    /// Reads the online CPUs from sysfs.
+    pub fn read(root: &Root) -> Topology {
+        let mut numa_nodes = BTreeMap::new();
+        for name in root.list(NODES) {
+            let Some(node) = name.strip_prefix("node").and_then(|number| number.parse().ok()) else {
+                continue;
+            };
+            numa_nodes
+                .extend(listed(root, &format!("{NODES}/{name}/cpulist")).into_iter().map(|cpu| (cpu, node)));
+        }
+        let cpus = listed(root, &format!("{CPUS}/online")).into_iter().map(|id| {
+            let siblings = listed(root, &format!("{CPUS}/cpu{id}/topology/thread_siblings_list"));
+            let physical_core = siblings.first().copied().unwrap_or(id);
+            (id, Cpu { id, physical_core, numa_node: numa_nodes.get(&id).copied().unwrap_or(0) })
+        });
+        Topology { cpus: cpus.collect(), isolated: listed(root, &format!("{CPUS}/isolated")) }
+    }
+
+    /// The place of a CPU.
+    pub fn cpu(&self, id: usize) -> Cpu {
+        self.cpus.get(&id).copied().unwrap_or(Cpu { id, physical_core: id, numa_node: 0 })
+    }
+
+    /// Whether the kernel parameter `isolcpus` keeps the scheduler off a CPU.
+    pub fn is_isolated(&self, id: usize) -> bool {
+        self.isolated.contains(&id)
+    }
+
+    /// The `candidates` that compete least with shards on the CPUs `shards`: those of other physical cores, or else
+    /// the shards' siblings. Empty if every candidate runs a shard.
+    pub fn apart_from(&self, shards: &[usize], candidates: &[usize]) -> Vec<usize> {
+        let busy = BTreeSet::from_iter(shards.iter().map(|id| self.cpu(*id).physical_core));
+        let free = candidates.iter().copied().filter(|id| !shards.contains(id));
+        let (siblings, others): (Vec<_>, Vec<_>) =
+            free.partition(|id| busy.contains(&self.cpu(*id).physical_core));
+        if others.is_empty() { siblings } else { others }
+    }
+}
+
+/// The CPUs that a file lists; none if it is missing.
+fn listed(root: &Root, path: &str) -> BTreeSet<usize> {
+    let cpus = root.text(path).and_then(|list| parse_list(&list)).unwrap_or_default();
+    cpus.into_iter().map(usize::from).collect()
+}
