@@ -1,0 +1,21 @@
+"""A producer of small and large records that notes each ack: producer.py FILE SETTING=VALUE..."""
+
+import itertools
+import sys
+
+from confluent_kafka import Producer
+
+acks = open(sys.argv[1], "ab", buffering=0)
+
+
+def note(error, message):
+    if not error:
+        acks.write(b"%d %d %s %d\n" % (message.partition(), message.offset(), message.key(), len(message)))
+
+
+settings = dict(setting.split("=", 1) for setting in sys.argv[2:])
+producer = Producer(settings | {"enable.idempotence": True, "log_level": 0})
+for number in itertools.count():
+    producer.produce("t", b"x" * (300_000 if number % 101 == 0 else 200), str(number), number % 4, on_delivery=note)
+    while len(producer) > 10:
+        producer.poll(0.1)
