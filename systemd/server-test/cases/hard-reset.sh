@@ -12,7 +12,7 @@ if ((BOOT == 1)); then
     must systemctl enable --now flumen
     must flumen topic create t --partitions 4 --set segment.bytes=2MiB
     sync
-    python3 /host/producer.py /host/acks bootstrap.servers=127.0.0.1 &
+    python3 /host/producer.py /host/acks 0 bootstrap.servers=127.0.0.1 &
     must within 300 grep ' 1000 ' /host/acks
     touch /host/swap-drives
     reset_hard

@@ -8,7 +8,8 @@ copy_units() {
     done
     systemctl daemon-reload
 }
-admin() { flumen --credentials production/admin --server 127.0.0.1,127.0.0.2,127.0.0.3 "$@"; }
+# Connects to the node in `node`.
+admin() { flumen --credentials production/admin --server "127.0.0.$node" "$@"; }
 
 mount_drive a
 install_package previous
@@ -33,7 +34,7 @@ copy_units
 must systemctl start "${UNITS[@]}"
 must within 120 admin topic create t --partitions 4 --if-not-exists
 mapfile -t settings < <(grep -v '^#' production/admin/librdkafka.properties | grep =)
-python3 /host/producer.py /host/upgrade-acks bootstrap.servers=127.0.0.1 "${settings[@]}" &
+python3 /host/producer.py /host/upgrade-acks 0.1 bootstrap.servers=127.0.0.1 "${settings[@]}" &
 has_progress() { local before; before="$(wc -l </host/upgrade-acks)"; within 120 eval '(($(wc -l </host/upgrade-acks) > before + 20))'; }
 must within 120 test -s /host/upgrade-acks
 
@@ -47,6 +48,7 @@ for node in 1 2 3; do
     expect 'the producer continues' has_progress
 done
 expect 'the check warns of the earlier drop-in' prints '^warn +service.drop_in .*data-directory.conf' flumen tune check
+node=1
 must flumen service install
 expect 'the new drop-in replaces it' prints '^ok +service.drop_in' flumen tune check
 must within 180 admin cluster check --restart

@@ -6,8 +6,9 @@ qemu() { printf '\n@qemu %s\n' "$*"; }
 reboot_cleanly() { touch /host/again; systemctl reboot; sleep infinity; }
 reset_hard() { touch /host/again; qemu system_reset; sleep infinity; }
 
+end_jobs() { kill $(jobs -p) 2>/dev/null || true; }
 fail() {
-    journalctl -b -u 'flumen*' -o short-monotonic -n 30
+    journalctl -b -u 'flumen*' -o short-monotonic | grep -v 'acknowledgements stalled' | tail -30
     echo "failed: $1"
     exit 1
 }
@@ -18,7 +19,10 @@ expect() { "${@:2}" || fail "expected that $1"; echo "ok: $1"; }
 # within SECONDS COMMAND...: repeats the command until it succeeds.
 within() {
     local end=$((SECONDS + $1))
-    until "${@:2}" &>/dev/null; do ((SECONDS < end)) || return 1; sleep 2; done
+    until "${@:2}" &>/run/attempt; do
+        ((SECONDS < end)) || { cat /run/attempt; return 1; }
+        sleep 2
+    done
 }
 # prints PATTERN COMMAND...: whether the command's output has a match. Shows the output otherwise.
 prints() {

@@ -26,7 +26,7 @@ for name in $(</host/selected); do
         date +%s >/host/started
     fi
     echo >>"/host/boots-$name"
-    BOOT="$(wc -l <"/host/boots-$name")" bash -c "source /host/functions.sh; source /host/cases/$name.sh" 2>&1 | cat
+    BOOT="$(wc -l <"/host/boots-$name")" bash -c "source /host/functions.sh; trap end_jobs EXIT; source /host/cases/$name.sh" 2>&1 | cat
     # A reboot ends the case's processes.
     code="${PIPESTATUS[0]}"
     [[ ! -e /host/again ]] || sleep infinity
