@@ -1,4 +1,4 @@
-//! The choice of CPUs for `cores = "auto"`. No I/O, so the same machine and configuration give the same CPUs.
+//! The choice of the shards' CPUs. No I/O, so the same machine and configuration give the same CPUs.
 //!
 //! A physical core of its own matters more to a shard than a short way to its drive. So each round offers one more
 //! thread of every physical core, and within a round a shard prefers its drive's NUMA node.
@@ -15,7 +15,8 @@ pub(super) fn place(allowed: &[Cpu], drives: &[Option<usize>], spread: usize) ->
     let usable = Vec::from_iter(drives.iter().map(|node| node.filter(|node| numa_nodes.contains(node))));
     let (common_home, spread) = match usable.iter().flatten().next() {
         Some(node) => (*node, spread),
-        None => (numa_nodes[spread % numa_nodes.len()], spread / numa_nodes.len()),
+        None => spread_over_numa_nodes(allowed, drives.len(), spread)
+            .unwrap_or((numa_nodes[spread % numa_nodes.len()], spread / numa_nodes.len())),
     };
     let homes = Vec::from_iter(usable.iter().map(|node| node.unwrap_or(common_home)));
 
@@ -25,8 +26,10 @@ pub(super) fn place(allowed: &[Cpu], drives: &[Option<usize>], spread: usize) ->
         for node in &numa_nodes {
             let mut offered =
                 Vec::from_iter(round.iter().filter(|cpu| cpu.numa_node == *node).map(|cpu| cpu.id));
-            let waiting =
+            let mut waiting =
                 Vec::from_iter((0..homes.len()).filter(|at| homes[*at] == *node && chosen[*at].is_none()));
+            // A shard whose drive is here comes before one that has no preference.
+            waiting.sort_by_key(|shard| usable[*shard].is_none());
             // Each value of `spread` selects another block of as many CPUs as this node needs there.
             let blocks = offered.len().checked_div(waiting.len()).unwrap_or(0);
             offered.rotate_left(spread.checked_rem(blocks).unwrap_or(0) * waiting.len());
@@ -41,6 +44,27 @@ pub(super) fn place(allowed: &[Cpu], drives: &[Option<usize>], spread: usize) ->
         }
     }
     chosen.into_iter().map(|cpu| cpu.expect("the rounds offer every allowed CPU")).collect()
+}
+
+/// The NUMA node, and the block of `shards` physical cores within it, that `spread` selects among all blocks of the
+/// machine. `None` if no NUMA node has so many cores.
+fn spread_over_numa_nodes(allowed: &[Cpu], shards: usize, spread: usize) -> Option<(usize, usize)> {
+    let mut cores = BTreeMap::<usize, BTreeSet<usize>>::new();
+    for cpu in allowed {
+        cores.entry(cpu.numa_node).or_default().insert(cpu.physical_core);
+    }
+    let mut blocks = Vec::new();
+    for (node, cores) in cores {
+        blocks.extend((0..cores.len() / shards).map(|block| (node, block)));
+    }
+    blocks.sort_unstable_by_key(|(node, block)| (*block, *node));
+    Some(blocks[spread.checked_rem(blocks.len())?])
+}
+
+/// The CPUs of an explicit list that run `shards` shards, in its order. If it has more, siblings are left out first.
+pub(super) fn select(listed: &[Cpu], shards: usize) -> Vec<usize> {
+    let used = BTreeSet::from_iter(rounds(listed).into_iter().flatten().take(shards).map(|cpu| cpu.id));
+    listed.iter().map(|cpu| cpu.id).filter(|id| used.contains(id)).take(shards).collect()
 }
 
 /// The first allowed thread of each physical core, then the second, and so on.
@@ -135,6 +159,29 @@ mod tests {
             assert_eq!(physical_cores(topology, &all.concat()).len(), cores);
             assert!(all.iter().all(|one| topology.cpu(one[0]).numa_node == topology.cpu(one[1]).numa_node));
         });
+    }
+
+    #[test]
+    fn a_shard_without_a_preference_takes_no_core_from_one_beside_its_drive() {
+        let (topology, cpus) = server((2, 4, 2), true);
+        let chosen = place(&cpus, &[None, None, None, Some(1)], 0);
+        assert_eq!(topology.cpu(chosen[3]).numa_node, 1);
+    }
+
+    #[test]
+    fn nodes_spread_out_over_numa_nodes_of_unequal_size() {
+        let (topology, cpus) = server((2, 4, 2), true);
+        let all = Vec::from_iter((1..=3).flat_map(|node| place(&cpus[2..], &[None], node)));
+        assert_eq!(physical_cores(&topology, &all).len(), 3);
+    }
+
+    #[test]
+    fn a_list_with_spare_cpus_leaves_out_siblings() {
+        let (_, cpus) = server((1, 8, 2), true);
+        assert_eq!(
+            [2, 3, 9].map(|shards| select(&cpus[..4], shards)),
+            [&[0, 2][..], &[0, 1, 2], &[0, 1, 2, 3]]
+        );
     }
 
     #[test]

@@ -42,7 +42,10 @@ impl Plan {
         let shards = shards(config, resources);
         fitted.shards = Some(shards);
         let cpus = match &config.cores {
-            Cores::List(listed) => listed.iter().copied().take(usize::from(shards).max(1)).collect(),
+            Cores::List(listed) => {
+                let listed = Vec::from_iter(listed.iter().map(|cpu| resources.topology.cpu(*cpu)));
+                placement::select(&listed, usize::from(shards).max(1))
+            }
             Cores::Auto => {
                 let cpus = choose_cpus(resources, shards, cores(config, resources));
                 fitted.cores = Cores::List(cpus.clone());
