@@ -88,9 +88,12 @@ pub struct NodeFacts {
 pub fn check(root: &Root, data: &Path, live_facts: LiveFacts, node: &NodeFacts) -> Report {
     let unit = UnitFiles::read(root);
     let missing_mount = ExpectedMounts::read(root).missing(data);
-    // Otherwise the findings would be those of the system disk.
-    let is_drive_known = missing_mount.is_none() && node.unreadable.is_none();
-    let mount = Mount::of(root, &root.nearest_existing(data)).filter(|_| is_drive_known);
+    let mount = Mount::of(root, &root.nearest_existing(data));
+    let has_failed =
+        has_shut_down(root, data) || mount.as_ref().is_some_and(|mount| device::is_removed(root, mount));
+    // Otherwise the findings would be those of the system disk, or of a drive that is gone.
+    let is_drive_known = missing_mount.is_none() && node.unreadable.is_none() && !has_failed;
+    let mount = mount.filter(|_| is_drive_known);
     let disks = mount.as_ref().map(|mount| device::disks(root, mount)).unwrap_or_default();
     let cpus = cpu::count(root);
 
@@ -98,6 +101,7 @@ pub fn check(root: &Root, data: &Path, live_facts: LiveFacts, node: &NodeFacts) 
     items.extend(kernel::items(root, live_facts.io_uring, &unit));
     items.extend(limits::items(root, &unit));
     items.extend(missing_mount.as_deref().map(filesystem::not_mounted));
+    items.extend(has_failed.then(filesystem::failed));
     items.extend(filesystem::items(mount.as_ref()));
     items.push(filesystem::free(live_facts.space.filter(|_| is_drive_known), node.space.as_ref(), cpus));
     for disk in &disks {
@@ -115,6 +119,12 @@ pub fn check(root: &Root, data: &Path, live_facts: LiveFacts, node: &NodeFacts) 
         devices: disks.into_iter().map(|disk| disk.name).collect(),
         items,
     }
+}
+
+/// Whether the filesystem of a directory fails every request.
+fn has_shut_down(root: &Root, data: &Path) -> bool {
+    let io_error = Some(rustix::io::Errno::IO.raw_os_error());
+    root.is_system() && std::fs::read_dir(data).is_err_and(|error| error.raw_os_error() == io_error)
 }
 
 /// Checks that a device profile exists and matches the current disk.

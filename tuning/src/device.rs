@@ -208,6 +208,14 @@ fn common(mut nodes: impl Iterator<Item = Option<usize>>) -> Option<usize> {
 
 /// The block device's sysfs directory, by device number or else by name. Multi-device filesystems such as
 /// btrfs report a number that belongs to no device.
+/// Whether the device of a mounted filesystem has left the machine.
+pub(crate) fn is_removed(root: &Root, mount: &Mount) -> bool {
+    // Other filesystems have no block device of their own, and a container may have no sysfs.
+    ["ext4", "xfs"].contains(&mount.filesystem.as_str())
+        && !root.list("/sys/dev/block").is_empty()
+        && root.resolve(format!("/sys/dev/block/{}", mount.device)).is_none()
+}
+
 fn block_directory(root: &Root, mount: &Mount) -> Option<PathBuf> {
     root.resolve(format!("/sys/dev/block/{}", mount.device)).or_else(|| {
         let device = root.resolve(&mount.source).unwrap_or_else(|| PathBuf::from(&mount.source));

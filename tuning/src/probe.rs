@@ -163,7 +163,7 @@ fn refuse_in_use(directory: &Path) -> io::Result<()> {
 
 fn refuse_full(directory: &Path, file_bytes: u64) -> io::Result<()> {
     let space = Space::of(directory).map_err(|error| {
-        let remedy = "create it, as `sudo flumen service install` does";
+        let remedy = "create it; `sudo flumen service install` does that for the directories in `data`";
         io::Error::new(error.kind(), format!("failed to inspect {}: {error}; {remedy}", directory.display()))
     })?;
     let wanted = file_bytes + SPARE_BYTES;

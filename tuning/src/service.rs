@@ -15,6 +15,7 @@ pub use drop_in::{DropIn, ServiceNeeds};
 pub use install::{Installation, install};
 pub use mounts::ExpectedMounts;
 pub use prepare::prepare;
+pub use unit_files::configuration_of_unit;
 
 pub(crate) use install::problems;
 pub(crate) use prepare::ids_of;

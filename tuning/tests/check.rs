@@ -199,6 +199,28 @@ fn only_cores_that_are_all_far_from_the_drive_are_warned_of() {
 }
 
 #[test]
+fn a_removed_drive_fails() {
+    let (_directory, root) = unpack("server");
+    let mounts = root.text("/proc/self/mountinfo").unwrap();
+    put(&root, "/proc/self/mountinfo", &format!("{mounts}\n99 1 259:77 / /mnt/b rw - ext4 /dev/nvme9n1 rw"));
+    let report = report_of(&root, "/mnt/b/flumen", &NodeFacts::default());
+    assert_eq!(report.item("fs.drive").unwrap().verdict, Verdict::Fail);
+    assert!(report.item("fs.writable").is_none());
+}
+
+#[test]
+fn the_iowait_of_a_running_node_is_no_warning() {
+    let (_directory, root) = unpack("server");
+    put(&root, "/proc/pressure/io", "some avg10=93.00 avg60=0.00 avg300=0.00 total=1");
+    let verdict =
+        || report_of(&root, "/var/lib/flumen", &NodeFacts::default()).item("pressure.io").unwrap().verdict;
+    assert_eq!(verdict(), Verdict::Warn);
+    put(&root, "/proc/7/comm", "flumen");
+    put(&root, "/proc/7/cmdline", "flumen\0start\0--data\0x");
+    assert_eq!(verdict(), Verdict::Absent);
+}
+
+#[test]
 fn the_system_disk_is_never_reported_in_place_of_the_nodes_drive() {
     let (_directory, root) = unpack("server");
     put(&root, "/etc/fstab", "UUID=1 /mnt/a xfs nofail");

@@ -195,7 +195,7 @@ fn no_node(data: &Path, is_partly_formatted: bool) -> Error {
     }
     let message = format!(
         "{data} holds no node and require_existing is set; check that its disk is mounted, or clear \
-         the setting to format it"
+         the setting to format it. Under systemd, /var/lib/flumen-node/environment sets it"
     );
     Error::new(Code::NotReady, message)
 }

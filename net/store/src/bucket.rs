@@ -7,6 +7,8 @@ use bytes::{Bytes, BytesMut};
 use flumen_config::{Config, StoreCredentials};
 use flumen_engine::tiered::DOCUMENT_BYTES_MAX;
 use flumen_engine::tiering::{LIST_NAMES_MAX, Progress, StoreError};
+use flumen_tuning::Root;
+use flumen_tuning::service::ExpectedMounts;
 use futures_lite::{StreamExt, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as S3Key, Checksum};
 use object_store::local::LocalFileSystem;
@@ -30,7 +32,8 @@ const NO_METADATA_SERVICE: &str = "http://127.0.0.1:0";
 const ADVICE: [(&str, &str); 3] = [
     (
         "Read-only file system",
-        "; under systemd, list the folder in tiering.folders, run `sudo flumen service install`, and restart the node",
+        "; under systemd, restart the node if the folder was missing at its start. Otherwise list the folder in \
+         tiering.folders, run `sudo flumen service install`, and restart the node",
     ),
     ("No CA certificates", "; install the package ca-certificates, or set SSL_CERT_FILE"),
     (
@@ -85,6 +88,9 @@ impl Buckets {
             return Ok(one.bucket.clone());
         }
         let location = Location::parse(url)?;
+        if let Location::Directory(root) = &location {
+            require_mount(&Root::system(), root)?;
+        }
         let source = matches!(location, Location::S3 { .. }).then(|| self.source()).transpose()?;
         let bucket = match (open.remove(url).filter(|old| old.source == source), location) {
             (Some(old), _) => old.bucket,
@@ -126,6 +132,22 @@ impl Buckets {
         key.map(Source::Key)
             .map_err(|why| format!("failed to read the credentials in {}: {why}", path.display()))
     }
+}
+
+/// Refuses to start a store on the system disk in place of a drive that is not mounted. One that already has
+/// objects there stays usable.
+fn require_mount(root: &Root, folder: &std::path::Path) -> Result<()> {
+    match ExpectedMounts::read(root).missing(folder) {
+        Some(point) if !has_entries(&root.path(folder)) => Err(format!(
+            "the folder belongs on the drive at {}, which is not mounted; mount it",
+            point.display()
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn has_entries(folder: &std::path::Path) -> bool {
+    std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some())
 }
 
 fn s3(bucket: &str, options: &BTreeMap<String, String>, source: Option<&Source>) -> Result<AmazonS3Builder> {

@@ -6,6 +6,9 @@ expect 'a folder that the unit does not allow is refused with the remedy' prints
 configure 'shards = 1' 'tiering.folders = ["/mnt/archive"]'
 must flumen service install
 must systemctl restart flumen
+echo 'LABEL=absent /mnt/archive ext4 nofail 0 0' >/etc/fstab
+expect 'a folder whose drive is not mounted is refused' prints 'not mounted' flumen tiering set file:///mnt/archive
+: >/etc/fstab
 must flumen tiering set file:///mnt/archive
 must flumen topic create t --set remote.storage.enable=true
 # Now only the node's own rule keeps it from creating the folder.

@@ -36,6 +36,14 @@ pub(super) fn not_mounted(point: &Path) -> Item {
     .remedy(format!("As root: mount {}", shell_word(point)))
 }
 
+/// The finding for a drive that was removed, or whose filesystem has shut down.
+pub(super) fn failed() -> Item {
+    Item::new("fs.drive", "Drive present", "working", "The node cannot use the partitions on it.")
+        .now("removed, or its filesystem has shut down")
+        .verdict(Verdict::Fail)
+        .remedy("See the kernel's log, and \"Replace a failed drive\" in docs/recovery.md.")
+}
+
 fn kind(mount: &Mount) -> Item {
     let name = mount.filesystem.as_str();
     let item = Item::new(

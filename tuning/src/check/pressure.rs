@@ -18,6 +18,9 @@ pub(super) fn items(root: &Root) -> Vec<Item> {
                 "Contention for this resource raises latency and makes measurements unreliable.",
             );
             match some_avg10(root, resource) {
+                Some(_) if resource == "io" && has_running_node(root) => {
+                    item.now("not measurable: a node's idle cores count as iowait").verdict(Verdict::Absent)
+                }
                 Some(percent) => item.now(format!("{resource}: some avg10 {percent:.1} %")).unless(
                     percent <= PERCENT_MAX,
                     Verdict::Warn,
@@ -27,6 +30,14 @@ pub(super) fn items(root: &Root) -> Vec<Item> {
             }
         })
         .collect()
+}
+
+/// Whether a node runs on this machine. Linux counts a thread that sleeps in io_uring as waiting for I/O.
+fn has_running_node(root: &Root) -> bool {
+    root.list("/proc").iter().any(|process| {
+        root.text(format!("/proc/{process}/comm")).is_some_and(|name| name == "flumen")
+            && root.text(format!("/proc/{process}/cmdline")).is_some_and(|line| line.contains("\0start"))
+    })
 }
 
 /// The share of the last 10 seconds in which some task waited for `resource`, in percent.

@@ -1,7 +1,7 @@
 //! The drop-in that fits flumen.service to a node's configuration. It only reads.
 
 use super::mounts::{ExpectedMounts, RECORD_KEY};
-use super::unit_files::{escaped, word};
+use super::unit_files::{UnitFiles, escaped, word};
 use crate::check::cpu::parse_list;
 use crate::root::Root;
 use std::collections::BTreeSet;
@@ -208,11 +208,13 @@ fn usable(mounts: &ExpectedMounts, directory: &Path) -> Result<PathBuf, String> 
     Ok(resolved)
 }
 
-/// The CPUs for the unit; none if those that services get by default include `cores`.
+/// The CPUs for the unit; none if those that it gets anyway include `cores`.
 fn affinity(root: &Root, cores: &[usize]) -> BTreeSet<usize> {
     let status = root.text("/proc/1/status").unwrap_or_default();
     let usual = status.lines().find_map(|line| parse_list(line.strip_prefix("Cpus_allowed_list:")?.trim()));
     let usual = BTreeSet::from_iter(usual.into_iter().flatten().map(usize::from));
+    let of_operator = UnitFiles::read(root).cpus("CPUAffinity", false);
+    let usual = if of_operator.is_empty() { usual } else { of_operator };
     if usual.is_empty() || cores.iter().all(|cpu| usual.contains(cpu)) {
         return BTreeSet::new();
     }

@@ -3,7 +3,9 @@
 use super::drop_in::{DEFAULT_DATA, DropIn, HEADER, ServiceNeeds};
 use super::mounts::ExpectedMounts;
 use super::unit_files::{LOCAL_UNITS, UnitFile, UnitFiles, logical_lines, setting, word, words};
+use crate::check::cpu::{CPUS, parse_list};
 use crate::root::Root;
+use flumen_model::node::shell::shell_word;
 use serde::Serialize;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
@@ -73,6 +75,12 @@ pub(crate) fn problems(root: &Root, files: &UnitFiles, needs: &ServiceNeeds) -> 
     let mut problems = Vec::new();
     let mut add =
         |description, remedy: &str| problems.push(Problem { description, remedy: remedy.to_owned() });
+    let online = root.text(format!("{CPUS}/online")).and_then(|list| parse_list(&list));
+    let is_offline =
+        |cpu: &&usize| online.as_ref().is_some_and(|all| !all.iter().any(|one| usize::from(*one) == **cpu));
+    if let Some(cpu) = needs.cores.iter().find(is_offline) {
+        add(format!("`cores` contains CPU {cpu}, which is not online"), "Correct `cores`.");
+    }
     for file in handwritten(files) {
         if replaced.remove_from(file).is_some() {
             add(format!("{} stops the node when a drive or folder fails", file.path.display()), INSTALL);
@@ -87,6 +95,21 @@ pub(crate) fn problems(root: &Root, files: &UnitFiles, needs: &ServiceNeeds) -> 
             );
         }
         _ => {}
+    }
+    for key in ["CPUAffinity", "AllowedCPUs"] {
+        let allowed = files.cpus(key, true);
+        if let Some(cpu) = needs.cores.iter().find(|cpu| !allowed.is_empty() && !allowed.contains(cpu)) {
+            add(
+                format!("{key}= of the unit leaves out CPU {cpu} of `cores`"),
+                "Add it in the file that `systemctl cat flumen` shows, or correct `cores`.",
+            );
+        }
+    }
+    for point in needs.folders.iter().filter_map(|folder| replaced.mounts.missing(folder)) {
+        add(
+            format!("the drive of a tiering folder is not mounted at {}", point.display()),
+            &format!("As root: mount {}", shell_word(&point)),
+        );
     }
     for (file, key) in handwritten(files).flat_map(|file| STRICT_KEYS.map(|key| (file, key))) {
         let paths = file.values(key).into_iter().flat_map(|value| words(&value));

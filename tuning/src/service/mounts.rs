@@ -17,6 +17,8 @@ pub struct ExpectedMounts {
     root: Root,
     /// From /etc/fstab and the operator's mount units.
     declared: BTreeSet<PathBuf>,
+    /// The mount point and the source of each bind mount in /etc/fstab.
+    binds: Vec<(PathBuf, PathBuf)>,
     /// From the drop-ins of `flumen service install`.
     recorded: BTreeSet<PathBuf>,
     mounts: Vec<Mount>,
@@ -27,7 +29,17 @@ impl ExpectedMounts {
     pub fn read(root: &Root) -> ExpectedMounts {
         let fstab = root.text("/etc/fstab").unwrap_or_default();
         let entries = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
-        let in_fstab = entries.filter_map(|line| line.split_whitespace().nth(1).map(unescape));
+        let entries =
+            Vec::from_iter(entries.map(|line| Vec::from_iter(line.split_whitespace().map(unescape))));
+        let in_fstab = entries.iter().filter_map(|fields| fields.get(1).cloned());
+        let binds = entries.iter().filter_map(|fields| match &fields[..] {
+            [source, point, _, options, ..]
+                if options.split(',').any(|one| ["bind", "rbind"].contains(&one)) =>
+            {
+                Some((point.into(), source.into()))
+            }
+            _ => None,
+        });
         let units = UnitFile::all_in(root, Path::new(LOCAL_UNITS), "mount");
         let in_units = units.iter().flat_map(|unit| unit.values("Where"));
         // A machine with several nodes has several units.
@@ -38,15 +50,35 @@ impl ExpectedMounts {
         ExpectedMounts {
             root: root.clone(),
             declared: in_fstab.chain(in_units).map(PathBuf::from).filter(|path| path.is_absolute()).collect(),
+            binds: binds.collect(),
             recorded: recorded.map(PathBuf::from).collect(),
             mounts: Mount::all(root),
         }
     }
 
-    /// The outermost mount point above a directory at which nothing is mounted.
+    /// The outermost mount point above a directory, or above the source of its bind mount, at which nothing is
+    /// mounted.
     pub fn missing(&self, directory: &Path) -> Option<PathBuf> {
-        let expected = self.above(directory, self.declared.iter().chain(&self.recorded));
-        expected.into_iter().find(|point| !self.is_mounted(point))
+        let mut directory = directory.to_owned();
+        // Binds may form a cycle.
+        for _ in 0..=self.binds.len() {
+            let expected = self.above(&directory, self.declared.iter().chain(&self.recorded));
+            if let Some(point) = expected.into_iter().find(|point| !self.is_mounted(point)) {
+                return Some(point);
+            }
+            directory = self.source_of(&directory)?;
+        }
+        None
+    }
+
+    /// The path of a directory in the source of the innermost bind mount above it.
+    fn source_of(&self, directory: &Path) -> Option<PathBuf> {
+        let resolved = self.resolve(&std::path::absolute(directory).ok()?);
+        let above = self
+            .binds
+            .iter()
+            .filter_map(|(point, source)| Some((resolved.strip_prefix(point).ok()?, source)));
+        above.min_by_key(|(rest, _)| rest.components().count()).map(|(rest, source)| source.join(rest))
     }
 
     /// The mount points that a new drop-in records for a directory, the outermost first.
@@ -62,7 +94,12 @@ impl ExpectedMounts {
     fn above<'a>(&self, directory: &Path, points: impl Iterator<Item = &'a PathBuf>) -> BTreeSet<PathBuf> {
         let given = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
         let resolved = self.resolve(&given);
-        let related = points.filter(|point| given.starts_with(point) || resolved.starts_with(point));
+        // A point that is not in the mount table may be a link. The others are not touched, since they may hang.
+        let is_link_to_it = |point: &Path| {
+            !self.mounts.iter().any(|mount| mount.point == point) && resolved.starts_with(self.resolve(point))
+        };
+        let related = points
+            .filter(|point| given.starts_with(point) || resolved.starts_with(point) || is_link_to_it(point));
         related.map(|point| self.resolve(point)).filter(|point| point.parent().is_some()).collect()
     }
 

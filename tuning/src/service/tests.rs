@@ -125,6 +125,54 @@ fn a_mount_is_missing_if_any_table_expects_it() {
 }
 
 #[test]
+fn a_missing_drive_is_found_through_a_bind_mount_and_a_linked_mount_point() {
+    let machine = Machine::new(&["/data", "/loop"]);
+    machine.put(
+        "/etc/fstab",
+        "UUID=1 /mnt/d xfs nofail\n/mnt/d/x /data none nofail,bind\nUUID=2 /alias xfs nofail\n/loop /loop none bind",
+    );
+    std::os::unix::fs::symlink("/mnt/real", machine.root.path("/alias")).unwrap();
+    let missing = || ["/data/flumen", "/mnt/real/flumen", "/loop/flumen"].map(|path| machine.missing(path));
+    assert_eq!(missing(), [Some("/mnt/d".into()), Some("/mnt/real".into()), None]);
+    machine.mount(&["/data", "/loop", "/mnt/d", "/mnt/real"], "");
+    assert_eq!(missing(), [None, None, None]);
+}
+
+#[test]
+fn cpus_that_the_service_cannot_use_are_added_or_reported() {
+    let machine = Machine::new(&[]);
+    machine.put("/proc/1/status", "Cpus_allowed_list:\t0-7");
+    machine.put("/sys/devices/system/cpu/online", "0-7");
+    let node = |cores: &[usize]| ServiceNeeds { cores: cores.to_vec(), ..needs(&["/var/lib/flumen"], &[]) };
+    assert!(machine.problems(&node(&[6, 99])).contains("CPU 99, which is not online"));
+    for (limit, is_left_out) in
+        [("CPUAffinity=0 1", false), ("CPUAffinity=\nCPUAffinity=0,1", true), ("AllowedCPUs=0-4", true)]
+    {
+        machine.put("/etc/systemd/system/flumen.service.d/override.conf", limit);
+        install(&machine.root, &node(&[4, 6])).unwrap();
+        assert_eq!(machine.problems(&node(&[4, 6])).contains("leaves out CPU"), is_left_out, "{limit}");
+    }
+}
+
+#[test]
+fn an_unmounted_tiering_folder_is_reported() {
+    let machine = Machine::new(&[]);
+    machine.put("/etc/fstab", "UUID=1 /mnt/archive xfs nofail");
+    let warnings = install(&machine.root, &needs(&["/var/lib/flumen"], &["/mnt/archive"])).unwrap().warnings;
+    assert!(warnings[0].contains("mount /mnt/archive"), "{warnings:?}");
+}
+
+#[test]
+fn the_unit_names_its_configuration() {
+    let machine = Machine::new(&[]);
+    assert_eq!(configuration_of_unit(&machine.root), Some("/etc/flumen/flumen.toml".into()));
+    machine.put(OLD, "ExecStart=\nExecStart=/usr/bin/flumen start --config=/etc/other.toml");
+    assert_eq!(configuration_of_unit(&machine.root), Some("/etc/other.toml".into()));
+    machine.put(OLD, "ExecStart=\nExecStart=/usr/bin/flumen start --config $FILE");
+    assert_eq!(configuration_of_unit(&machine.root), None);
+}
+
+#[test]
 fn a_record_outlasts_an_installation_without_its_drive_unless_the_node_has_moved() {
     let machine = Machine::new(&["/var/lib/flumen"]);
     let node = needs(&["/var/lib/flumen"], &[]);

@@ -1,6 +1,9 @@
 //! The files of flumen.service, and the syntax of their settings (systemd.syntax(7)).
 
+use super::drop_in::HEADER;
+use crate::check::cpu::parse_list;
 use crate::root::Root;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -62,10 +65,33 @@ impl UnitFiles {
         values.last().filter(|value| !value.is_empty())
     }
 
+    /// The CPUs that the operator's drop-ins and, with `is_generated_included`, ours set with a key such as
+    /// `CPUAffinity`; empty without a limit. Assignments add up, and an empty one starts again.
+    pub(super) fn cpus(&self, key: &str, is_generated_included: bool) -> BTreeSet<usize> {
+        let files =
+            self.drop_ins.iter().filter(|file| is_generated_included || !file.text.starts_with(HEADER));
+        let mut cpus = BTreeSet::new();
+        for value in self.unit.iter().chain(files).flat_map(|file| file.values(key)) {
+            if value.is_empty() {
+                cpus.clear();
+            }
+            let listed = parse_list(&value.replace(char::is_whitespace, ",")).unwrap_or_default();
+            cpus.extend(listed.into_iter().map(usize::from));
+        }
+        cpus
+    }
+
     /// The user that the node runs as.
     pub(crate) fn user(&self) -> String {
         self.value("User").unwrap_or_else(|| "flumen".to_owned())
     }
+}
+
+/// The configuration file that flumen.service starts its node with, if the unit names one literally.
+pub fn configuration_of_unit(root: &Root) -> Option<PathBuf> {
+    let command = words(&UnitFiles::read(root).value("ExecStart")?.replace("--config=", "--config "));
+    let file = command.into_iter().skip_while(|word| word != "--config").nth(1)?;
+    (file.starts_with('/') && !file.contains(['$', '%'])).then(|| file.into())
 }
 
 /// The lines of a file, with each continuation joined to its start.

@@ -52,6 +52,17 @@ fn install(args: &ServiceArgs, output: OutputFormat) -> Result<()> {
         return Err(Error::new(Code::LimitReached, "only root can install the drop-in; run this with sudo"));
     }
     let (root, needs) = (Root::system(), needs_of(args)?);
+    if let Some(own) = service::configuration_of_unit(&root)
+        && own.canonicalize().ok() != args.config.canonicalize().ok()
+    {
+        let message = format!(
+            "flumen.service reads {}, so a drop-in for {} would break it; pass the unit's own file to --config. \
+             For another unit, use `flumen service print`",
+            own.display(),
+            args.config.display()
+        );
+        return Err(Error::new(Code::InvalidSetting, message));
+    }
     let mut installation = service::install(&root, &needs).map_err(|error| {
         let code =
             if error.kind() == ErrorKind::InvalidInput { Code::InvalidSetting } else { code_of(&error) };

@@ -66,7 +66,11 @@ pub(crate) fn prepare_other_drives(config: &Config) -> Result<Vec<String>> {
     for (index, path) in all.iter().enumerate().skip(1).filter(|(index, _)| !records.state(*index).has_failed)
     {
         if !is_empty(path) {
-            prepare_data_directory(config, path, true)?;
+            prepare_data_directory(config, path, true).map_err(|error| {
+                let other_causes = "If its drive is mounted read-only, mount it for writing, or start without it \
+                    after `flumen drive fail DIR --config FILE`";
+                Error::new(error.code, format!("{}. {other_causes}", error.message))
+            })?;
         } else if config.security.is_some() {
             // The node would create it readable for all users. It reports a failure itself.
             let _ = create_directory(path, true);
@@ -144,7 +148,8 @@ fn refused(doing: &str, data: &Path, error: &io::Error) -> Error {
     };
     let data = data.display();
     let hint = if code == Code::LimitReached && is_service() {
-        "; the unit's user must own it, and the unit must allow it: run `sudo flumen service install`"
+        "; the unit's user must own it, and the unit must allow it: run `sudo flumen service install`, and follow \
+         its warnings"
     } else {
         ""
     };

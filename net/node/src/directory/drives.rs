@@ -83,9 +83,9 @@ pub(super) async fn verify_one<B: IoBackend>(
         owner if owner.is_some() || has_superblock(&names) => {
             invalid(format!("{shown} does not belong to the node in {first}; check its mount"))
         }
-        _ if index >= count => {
-            invalid(format!("{shown} is new to the node in {first}; add it with `flumen expand`"))
-        }
+        _ if index >= count => invalid(format!(
+            "{shown} is new to the node in {first}; add it with `flumen expand` and the same configuration"
+        )),
         _ => {
             let message = format!(
                 "{shown} does not hold data directory {} of the node in {first}; check that its drive is \

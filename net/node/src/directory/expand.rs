@@ -42,7 +42,10 @@ pub async fn expand<B: IoBackend>(
     if Label::of(&old).is_some() {
         return Err(Error::new(
             Code::InvalidRequest,
-            format!("{} is a backup; start a node on it once, and then expand it", data.display()),
+            format!(
+                "{} is a backup; start a node on it once, with only that directory in `data`, and then expand it",
+                data.display()
+            ),
         ));
     }
     let known = old.layout.directories();
