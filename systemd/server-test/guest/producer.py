@@ -1,17 +1,18 @@
 """A producer of small and large records that notes each ack: producer.py FILE PAUSE_SECONDS SETTING=VALUE..."""
 
 import itertools
+import os
 import sys
 import time
 
 from confluent_kafka import Producer
 
-acks = open(sys.argv[1], "ab", buffering=0)
+acks = os.open(sys.argv[1], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
 
 def note(error, message):
     if not error:
-        acks.write(b"%d %d %s %d\n" % (message.partition(), message.offset(), message.key(), len(message)))
+        os.write(acks, b"%d %d %s %d\n" % (message.partition(), message.offset(), message.key(), len(message)))
 
 
 settings = dict(setting.split("=", 1) for setting in sys.argv[3:])
