@@ -1,4 +1,4 @@
-# Three nodes without security, for development. It needs Compose 2.23.1 or later.
+# Three nodes without security, for development.
 #   head -c 32 /dev/urandom | base64 > systemd/peer-secret
 #   docker compose -f systemd/compose.yaml up --build
 # Kafka clients use 127.0.0.1:9092 on the host, and node1:19092 in another container.
@@ -38,22 +38,8 @@ services:
     volumes: ["node3:/var/lib/flumen"]
 
 configs:
-  settings:
-    content: |
-      initial_cluster = "1=node1:9300,2=node2:9300,3=node3:9300"
-      peer = "0.0.0.0:9300"
-      peer_secret_file = "/run/secrets/peer-secret"
-      native = "0.0.0.0:9644"
-      kafka = ["0.0.0.0:9092", "0.0.0.0:19092"]
-      http = "0.0.0.0:9645"
-      console = "on"
-      insecure = true
-      # The nodes share one machine.
-      shards = 1
-      spin_us = 0
-      journal_bytes = "256MiB"
-      cache_bytes = "256MiB"
-      limits.disk_reserve_bytes = "64MiB"
+  # Compose fails to copy an inline config into a container whose user has a name.
+  settings: {file: compose.toml}
 
 secrets:
   peer-secret: {file: peer-secret}
