@@ -107,7 +107,7 @@ pub const UPWARD_DEV_DEPENDENCIES: &[(&str, &str, &str)] = &[];
 pub const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
     ("flumen", &[]),
     ("flumen-bench", &["flumen", "flumen-cli"]),
-    ("flumen-tuning", &["flumen", "flumen-cli", "flumen-config", "flumen-bench"]),
+    ("flumen-tuning", &["flumen", "flumen-cli", "flumen-config", "flumen-store", "flumen-bench"]),
     (
         "flumen-client",
         &[

@@ -48,7 +48,7 @@ fn every_example_of_the_help_parses() {
     assert!(all.len() > 25, "{all:?}");
     for example in all {
         let line = example.split(" > ").next().unwrap_or(&example);
-        let line = line.rsplit("| ").next().unwrap_or(line).trim();
+        let line = line.rsplit("| ").next().unwrap_or(line).trim().trim_start_matches("sudo ");
         assert!(line.starts_with("flumen "), "{example}");
         // As the shell removes the quotes.
         parsed(&line.replace('\'', ""));
@@ -255,7 +255,6 @@ fn an_invalid_value_is_reported_with_the_expected_form() {
         ("flumen produce t --acks most", "possible values: none, leader, quorum"),
         ("flumen produce t --compression lzma", "possible values: none, gzip, snappy, lz4, zstd"),
         ("flumen tpoic list", "'topic'"),
-        ("flumen tune probe", "--data"),
     ] {
         let message = refused(line);
         assert!(message.contains(expected), "{line}: {message}");

@@ -116,9 +116,9 @@ fn more_partitions_than_descriptors_are_written_and_read() {
         let node = start(&data, backend);
         node.ok(&["topic", "create", "orders", "--partitions", &PARTITIONS.to_string()]);
         let mut producer = producer(&node);
-        one_each(&mut producer, "orders", PARTITIONS);
+        // Before the first record, or a slow node could open all its segments in time.
         allow_more(&node, 20);
-        for _ in 0..10 {
+        for _ in 0..11 {
             one_each(&mut producer, "orders", PARTITIONS);
         }
         let all = consume_all(&node);
