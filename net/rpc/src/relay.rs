@@ -43,12 +43,15 @@ impl<B: IoBackend> Router<B> {
             for (node, search) in Vec::from_iter(searches) {
                 found.extend(search.await.map(|relay| (node, relay)));
             }
+            // After a restart, one node may reconnect a moment before another. That must not move the controller.
+            let mut lasting = found.clone();
+            lasting.retain(|node, _| known.contains_key(node));
             if found != known {
                 log_changes(&known, &found);
                 self.publish_relays(&found);
                 known = found;
             }
-            shard.jobs().leaders.set_cut_off(self.cut_off_nodes(&known, backend.now()));
+            shard.jobs().leaders.set_cut_off(self.cut_off_nodes(&lasting, backend.now()));
             let interval = if silent.is_empty() { CHECK_INTERVAL } else { PROBE_TIME };
             backend.sleep(began.plus(interval).since(backend.now())).await;
         }
