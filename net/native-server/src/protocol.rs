@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The reader yields after this long, since one read may contain thousands of requests that each scan all
 /// partitions.
-const TIME_SLICE: Duration = Duration::from_micros(250);
+const TIME_SLICE: Duration = Duration::from_micros(100);
 
 /// The `software` label of native clients in metrics.
 pub(crate) const SOFTWARE: &str = "flumen";

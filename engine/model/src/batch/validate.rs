@@ -130,19 +130,35 @@ fn scan_records(batch: &BatchView<'_>) -> Option<Times> {
     let base = batch.base_timestamp();
     let mut times = Times { oldest: UnixMillis(i64::MAX), newest: base };
     for place in 0..batch.record_count() {
-        let record = &mut field(&mut rest, false)?.get(1..)?;
-        let delta = i64::from(short_varint(record)?);
-        times = times.with(UnixMillis(base.0.checked_add((delta >> 1) ^ -(delta & 1))?));
-        short_varint(record).filter(|offset_delta| *offset_delta == 2 * place)?;
-        field(record, true)?;
-        field(record, true)?;
-        for _ in 0..short_varint(record).filter(|headers| headers % 2 == 0)? / 2 {
-            field(record, false)?;
-            field(record, true)?;
-        }
-        record.is_empty().then_some(())?;
+        times = times.with(scan_record(&mut rest, base, place)?.timestamp);
     }
     rest.is_empty().then_some(times)
+}
+
+/// What the checks of a batch need to know of a valid record.
+pub(super) struct ScannedRecord {
+    timestamp: UnixMillis,
+    pub(super) has_key: bool,
+    pub(super) has_headers: bool,
+}
+
+/// Takes the record at index `place` off the front of `rest`, if it is complete, valid and ordinary.
+#[inline(always)]
+pub(super) fn scan_record(rest: &mut &[u8], base: UnixMillis, place: u32) -> Option<ScannedRecord> {
+    let record = &mut field(rest, false)?.get(1..)?;
+    let delta = i64::from(short_varint(record)?);
+    let timestamp = UnixMillis(base.0.checked_add((delta >> 1) ^ -(delta & 1))?);
+    short_varint(record).filter(|offset_delta| *offset_delta == 2 * place)?;
+    // A null key has the length -1, which is encoded as 1.
+    let has_key = short_varint(&mut { *record })? != 1;
+    field(record, true)?;
+    field(record, true)?;
+    let headers = short_varint(record).filter(|headers| headers % 2 == 0)? / 2;
+    for _ in 0..headers {
+        field(record, false)?;
+        field(record, true)?;
+    }
+    record.is_empty().then_some(ScannedRecord { timestamp, has_key, has_headers: headers > 0 })
 }
 
 /// A varint of up to three bytes, still zig-zag encoded.

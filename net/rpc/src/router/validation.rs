@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The core yields after this much validation.
-const TIME_SLICE: Duration = Duration::from_micros(250);
+const TIME_SLICE: Duration = Duration::from_micros(100);
 /// The core time that a batch gets in the fast lane: enough for about 10 MiB of gzip output.
 const FAST_LANE_TIME: Duration = Duration::from_millis(25);
 /// The least that a step counts for. Work takes no time on a simulated clock.

@@ -1,6 +1,8 @@
 //! A scanner of records that arrive in pieces. It checks every length, count and offset delta, skips keys and
 //! values, and buffers no more than one varint. The record layout is in [`crate::records`].
 
+use crate::UnixMillis;
+use crate::batch::validate::scan_record;
 use crate::batch::{BatchView, invalid};
 use crate::error::{Error, Result};
 use crate::node::due_time::DueTimeCheck;
@@ -68,6 +70,9 @@ impl RecordScanner {
                 due_times.feed(&piece[..skipped], self.skip_bytes == 0)?;
             }
             piece = &piece[skipped..];
+            if self.field == Field::Length && self.partial_bytes == 0 {
+                piece = self.skip_whole_records(piece);
+            }
             if self.partial_bytes == 0 && piece.len() >= VARINT_BYTES_MAX {
                 piece = &piece[self.read_field(piece)?..];
                 continue;
@@ -81,6 +86,27 @@ impl RecordScanner {
                 self.read_field(&field[..bytes])?;
             }
         }
+    }
+
+    /// Accepts the records that lie wholly within `piece` with the much faster check of uncompressed batches.
+    /// Returns the rest, from the first record that is cut off, invalid or needs a closer look.
+    fn skip_whole_records<'a>(&mut self, mut piece: &'a [u8]) -> &'a [u8] {
+        while self.complete_records < self.declared_records {
+            let mut rest = piece;
+            let base = UnixMillis(self.base_timestamp);
+            let Some(record) = scan_record(&mut rest, base, self.complete_records) else { break };
+            if record.has_headers && self.due_times.is_some() {
+                break;
+            }
+            if let Some(keyless) = &mut self.keyless
+                && !record.has_key
+            {
+                keyless.push(self.complete_records);
+            }
+            self.complete_records += 1;
+            piece = rest;
+        }
+        piece
     }
 
     /// Checks that the records ended where the header says.

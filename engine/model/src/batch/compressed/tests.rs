@@ -5,6 +5,7 @@ use super::*;
 use crate::batch::{BATCH_HEADER_BYTES, BatchBuilder, Compression, header_mut, validate_produced, write_crc};
 use crate::error::Code;
 use crate::ids::UnixMillis;
+use crate::node::due_time::DUE_HEADER;
 use crate::node::limits::BATCH_BYTES_HARD_MAX;
 use crate::{compression, records, varint};
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
@@ -259,6 +260,35 @@ proptest! {
         let scanned = plain.chunks(piece_bytes).try_for_each(|piece| scanner.scan(piece));
         let expected = validate_produced(&uncompressed, BATCH_BYTES_HARD_MAX);
         prop_assert_eq!(scanned.and_then(|()| scanner.finish()).is_ok(), expected.is_ok());
+    }
+
+    #[test]
+    fn whole_records_get_the_same_verdict_as_single_bytes(
+        due in prop::collection::vec(prop::option::of(0..3_i64), 1..6),
+        changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 0..3),
+        piece_bytes in 2..200_usize,
+        checks_due_times in any::<bool>(),
+    ) {
+        let now = UnixMillis(1_700_000_000_001);
+        let mut builder = BatchBuilder::new(BATCH_BYTES_HARD_MAX, Compression::None).unwrap();
+        for (index, due) in due.iter().enumerate() {
+            let text = due.map(|delta| (now.0 - 1 + delta).to_string());
+            let headers = Vec::from_iter(text.iter().map(|text| (DUE_HEADER.as_bytes(), Some(text.as_bytes()))));
+            builder.append(now, [None, Some(&b""[..]), Some(b"key")][index % 3], Some(b"job"), &headers).unwrap();
+        }
+        let mut plain = builder.finish()[BATCH_HEADER_BYTES..].to_vec();
+        for (at, byte) in changes {
+            *at.get_mut(&mut plain) = byte;
+        }
+        let header = batch(Compression::None, due.len(), &plain);
+        let verdict = |piece_bytes| {
+            let mut scanner = RecordScanner::new(&BatchView::parse(&header).unwrap());
+            scanner.keyless = Some(KeylessRecords::default());
+            scanner.due_times = checks_due_times.then(|| DueTimeCheck::new(now));
+            plain.chunks(piece_bytes).try_for_each(|piece| scanner.scan(piece)).and(scanner.finish()).ok()?;
+            Some((scanner.keyless, scanner.due_times.map(|check| check.scheduled)))
+        };
+        prop_assert_eq!(verdict(piece_bytes), verdict(1));
     }
 
     #[test]
