@@ -12,11 +12,16 @@ mod resources;
 use crate::Config;
 use flumen_log::superblock::Superblock;
 use flumen_model::Result;
+use flumen_model::node::limits::DESCRIPTORS_OF_NODE;
 use flumen_model::node::placement::ShardPlacement;
 use flumen_tuning::{Cpu, SpaceNeeds};
 use plan::Plan;
 use resources::Resources;
+use rustix::process::{Resource, getrlimit};
 use std::path::Path;
+
+/// The largest descriptor table that is allocated in advance: 8 MiB of kernel memory.
+const DESCRIPTOR_TABLE_MAX: u64 = 1 << 20;
 
 /// Reads a data directory's superblock. That needs an I/O backend, which only the binary selects.
 pub type ReadSuperblock = fn(&Path) -> Option<Superblock>;
@@ -32,6 +37,21 @@ pub struct SizedNode {
     pub other_cpus: Vec<usize>,
     /// The place of each shard.
     pub placement: Vec<ShardPlacement>,
+}
+
+impl SizedNode {
+    /// Grows the process's descriptor table to the size that the node's limits need. Otherwise the kernel
+    /// doubles it within an `accept`, which blocks a core for about 10 ms.
+    pub fn grow_descriptor_table(&self) {
+        let limits = &self.config.limits;
+        let segments = limits.open_segments_max.saturating_mul(self.placement.len());
+        let needed =
+            limits.connections_max.saturating_add(segments).saturating_add(DESCRIPTORS_OF_NODE as usize);
+        let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX).min(DESCRIPTOR_TABLE_MAX);
+        let highest = (needed as u64).min(allowed.saturating_sub(1));
+        // The table keeps its size when the duplicate is closed. After a failure it grows on demand.
+        let _ = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest as i32);
+    }
 }
 
 /// Sizes a node for this machine, and logs the result. Also raises the open file limit as far as allowed.

@@ -9,6 +9,9 @@ use std::time::Duration;
 
 /// The pause after a failed accept, for example when the process is out of descriptors.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The loop yields after this many connections, each of which takes the core for about 30 µs. After an outage
+/// thousands are waiting, and this core also sends acks and heartbeats.
+const ACCEPTS_PER_YIELD: u64 = 8;
 
 /// A limit on open connections. Listeners that share a counter share the limit.
 pub struct ConnectionLimit<'a> {
@@ -66,12 +69,17 @@ pub async fn accept<B: IoBackend>(
     on_error: impl Fn(&io::Error),
 ) {
     let mut is_failing = false;
+    let mut accepted: u64 = 0;
     while !is_closing() {
         match listener.accept().await {
             Ok(stream) => {
                 is_failing = false;
                 let permit = limit.try_acquire(stream.peer_addr().ip().to_canonical());
                 on_accept(stream, permit);
+                accepted += 1;
+                if accepted.is_multiple_of(ACCEPTS_PER_YIELD) {
+                    backend.yield_now().await;
+                }
             }
             Err(_) if is_closing() => break,
             Err(error) => {
@@ -106,6 +114,39 @@ mod tests {
         assert!(
             addresses.admit(all.try_acquire(client).unwrap(), client, &limits, flumen_io::Mono(0)).is_err()
         );
+    }
+
+    #[test]
+    fn other_tasks_run_while_many_connections_wait() {
+        use flumen_io::Machine;
+        use flumen_io::local::join2;
+        use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
+        use std::cell::Cell;
+        const WAITING: usize = 100;
+        let main = async |backend: MemBackend| {
+            let address = "127.0.0.1:9092".parse().unwrap();
+            let listener = backend.listen(address).await.unwrap();
+            let mut clients = Vec::new();
+            for _ in 0..WAITING {
+                clients.push(backend.connect(address).await.unwrap());
+            }
+            backend.sleep(Duration::from_secs(1)).await;
+            let accepted = Cell::new(0);
+            let limit = ConnectionLimit::new(Arc::default(), &|_| WAITING);
+            let on_accept = |_, _| accepted.set(accepted.get() + 1);
+            let accepting =
+                accept(&backend, &listener, limit, || accepted.get() == WAITING, on_accept, |_| {});
+            let other_task = async {
+                let mut seen = 0;
+                while seen < WAITING {
+                    assert!(accepted.get() - seen <= 16, "{} accepts in a row", accepted.get() - seen);
+                    seen = accepted.get();
+                    backend.yield_now().await;
+                }
+            };
+            join2(accepting, other_task).await;
+        };
+        MemMachine::new(MemWorld::new(), 1).run(vec![main]).unwrap();
     }
 
     #[test]

@@ -58,7 +58,13 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
                             connection.backend().sleep(PAUSE).await;
                         }
                     }
-                    _ => return Ok(()),
+                    _ if transport.is_closed() => return Ok(()),
+                    // Thousands of clients can disconnect at once, and closing their sockets would delay acks.
+                    // The core resumes only one yielded task at a time.
+                    _ => {
+                        connection.backend().yield_now().await;
+                        return Ok(());
+                    }
                 }
             }
         }

@@ -19,6 +19,8 @@ use std::time::Duration;
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// A sweep that starts this much too late follows a stall of the core.
 const SWEEP_LATE: Duration = Duration::from_millis(250);
+/// A sweep yields after this many connections.
+const SWEEP_SLICE: usize = 256;
 
 /// A connection in transit to the core that will serve it. Dropping it closes the socket and releases the
 /// permit.
@@ -139,18 +141,41 @@ pub async fn run_sweeper<P: Protocol, S: Server<P>>(server: Rc<S>) {
         let interval = server.sweep_interval();
         let due = backend.now().plus(interval);
         backend.sleep(interval).await;
-        let now = backend.now();
-        let is_on_time = now.since(due) < SWEEP_LATE;
-        // Closed connections stay in the list, since their last write may still stall.
-        connections.open.borrow_mut().retain(|connection| match connection.upgrade() {
-            Some(connection) if has_timed_out(&*connection, now, is_on_time) => {
+        let mut now = backend.now();
+        let mut is_on_time = now.since(due) < SWEEP_LATE;
+        let mut next = 0;
+        while sweep_slice(connections, &mut next, now, is_on_time) {
+            backend.yield_now().await;
+            is_on_time &= backend.now().since(now) < SWEEP_LATE;
+            now = backend.now();
+        }
+    }
+}
+
+/// Checks some connections from the index `next` on. Returns whether more are left.
+fn sweep_slice<P: Protocol>(
+    connections: &Connections<P>,
+    next: &mut usize,
+    now: Mono,
+    is_on_time: bool,
+) -> bool {
+    let mut open = connections.open.borrow_mut();
+    for _ in 0..SWEEP_SLICE {
+        match open.get(*next).map(Weak::upgrade) {
+            None => return false,
+            Some(None) => drop(open.swap_remove(*next)),
+            Some(Some(connection)) if has_timed_out(&*connection, now, is_on_time) => {
                 connection.on_timeout();
                 abort(&*connection);
-                false
+                open.swap_remove(*next);
+                // Logging and closing take as long as a whole slice of checks.
+                break;
             }
-            connection => connection.is_some(),
-        });
+            // A closed connection stays in the list, since its last write may still stall.
+            Some(Some(_)) => *next += 1,
+        }
     }
+    true
 }
 
 fn has_timed_out<P: Protocol>(connection: &P, now: Mono, is_on_time: bool) -> bool {

@@ -147,3 +147,12 @@ fn connections_of_both_protocols_wait_for_a_descriptor_and_are_then_served() {
     kafka.read_exact(&mut answer).unwrap();
     assert_eq!(answer[4..], API_VERSIONS[8..12], "the correlation id of that request");
 }
+
+#[test]
+fn the_descriptor_table_has_its_size_before_the_first_client_connects() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start_with(directory.path(), 1, &["limits.connections_max=700"]);
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let slots = status.lines().find_map(|line| line.strip_prefix("FDSize:")).unwrap();
+    assert!((700..20_000).contains(&slots.trim().parse::<u32>().unwrap()), "{slots}");
+}
