@@ -475,6 +475,10 @@ fn limits() -> Vec<Key> {
              journal and are written directly to their segment. That halves the bytes written, and adds \
              one flush before the acknowledgement. 0 disables the bypass; a new data directory then \
              uses the original on-disk format."),
+        key!("limits" "journal_bypass_delay_ms_max", Duration, limits.journal_bypass_delay_ms_max,
+            "While other producers write small batches, the write of such a large one is spread over up to \
+             this time, so that their acknowledgements do not wait for all of it. A producer that sends \
+             without pauses is not delayed. If unset, it is 0 on drives without a volatile cache or with FUA."),
         key!("limits" "recycled_segments_bytes_max", Size, limits.recycled_segments_bytes_max,
             "Maximum size of the expired segment files that a shard keeps for two minutes, to reuse for \
              new segments. None are kept while the shard is idle or disk space is low."),

@@ -23,6 +23,8 @@ pub struct CoreStream {
     interest: Interest,
     /// The last read has emptied the socket, so the next one waits first.
     is_drained: Cell<bool>,
+    /// The last read has copied as much as one may, so the next one yields first.
+    must_yield: Cell<bool>,
     reading: Cell<bool>,
     writing: Cell<bool>,
 }
@@ -41,6 +43,7 @@ impl CoreStream {
             peer,
             interest: core.reactor.interest(),
             is_drained: Cell::new(false),
+            must_yield: Cell::new(false),
             reading: Cell::new(false),
             writing: Cell::new(false),
         }
@@ -81,6 +84,9 @@ impl Stream for CoreStream {
     async fn read(&self, mut buf: BytesMut) -> (io::Result<Read>, BytesMut) {
         assert!(buf.capacity() > buf.len(), "a read needs spare capacity");
         let _only = check::ExclusiveUse::acquire(&self.reading, "two reads at once on one stream");
+        if self.must_yield.take() {
+            self.core.yield_now().await;
+        }
         let read = loop {
             if self.is_drained.take() {
                 // Thousands of idle connections wait here, and only the busy ones get their buffers back.
@@ -100,7 +106,8 @@ impl Stream for CoreStream {
             match socket::receive(self.fd(), &mut buf) {
                 Ok(0) => break Ok(Read::End),
                 Ok(bytes) => {
-                    self.is_drained.set(buf.len() < buf.capacity());
+                    self.must_yield.set(bytes == socket::BYTES_PER_YIELD);
+                    self.is_drained.set(buf.len() < buf.capacity() && !self.must_yield.get());
                     break Ok(Read::Bytes(bytes));
                 }
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}

@@ -12,8 +12,8 @@ const BACKLOG: i32 = 4096;
 pub(crate) const EXHAUSTED_WAIT: Duration = Duration::from_millis(50);
 /// The maximum number of slices per system call.
 const SLICES_PER_CALL: usize = 64;
-/// The bytes sent before yielding to other tasks: about 50 µs of copying.
-const BYTES_PER_YIELD: usize = 256 * 1024;
+/// The bytes sent or received before yielding to other tasks: about 50 µs of copying.
+pub(crate) const BYTES_PER_YIELD: usize = 256 * 1024;
 
 /// Creates a listening socket, and returns it with its bound address.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
@@ -48,11 +48,13 @@ pub(crate) fn is_per_connection_error(e: &io::Error) -> bool {
     e.raw_os_error().is_some_and(|errno| of_connection.contains(&errno))
 }
 
-/// Receives into the spare capacity of `buf`, without blocking. Returns 0 at end of stream.
+/// Receives up to [`BYTES_PER_YIELD`] into the spare capacity of `buf`, without blocking. Returns 0 at end of
+/// stream.
 pub(crate) fn receive(fd: RawFd, buf: &mut BytesMut) -> io::Result<usize> {
     let spare = buf.spare_capacity_mut();
-    // SAFETY: the pointer and length describe the spare capacity, which the kernel only writes to.
-    let got = unsafe { libc::recv(fd, spare.as_mut_ptr().cast(), spare.len(), libc::MSG_DONTWAIT) };
+    let len = spare.len().min(BYTES_PER_YIELD);
+    // SAFETY: the pointer and length are within the spare capacity, which the kernel only writes to.
+    let got = unsafe { libc::recv(fd, spare.as_mut_ptr().cast(), len, libc::MSG_DONTWAIT) };
     let got = usize::try_from(got).map_err(|_| io::Error::last_os_error())?;
     // SAFETY: the kernel has written these bytes, and they are within the spare capacity.
     unsafe { buf.set_len(buf.len() + got) };

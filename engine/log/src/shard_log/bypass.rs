@@ -50,6 +50,8 @@ pub(super) struct Bypass {
     device: Semaphore,
     /// The submission times of the bypass writes in flight.
     writing_since: RefCell<BTreeMap<u64, Mono>>,
+    /// The end of the last bypass write; `None` while one is in flight.
+    idle_since: Cell<Option<Mono>>,
     /// The Raft groups of the writes that are made in slices.
     sliced: RefCell<BTreeMap<u64, RaftGroupId>>,
     /// The Raft groups that may have referenced batches.
@@ -67,6 +69,7 @@ impl Bypass {
             next_number: Cell::new(0),
             device: Semaphore::new(BYPASS_BYTES_IN_FLIGHT_MAX),
             writing_since: RefCell::default(),
+            idle_since: Cell::new(None),
             sliced: RefCell::default(),
             referenced: RefCell::new(referenced),
             bytes_since_checkpoints: Cell::new(0),
@@ -191,15 +194,26 @@ impl<B: IoBackend> ShardLog<B> {
         if self.open_files.scheduler.has_small_appends(self.backend.recent())
             && bypass.held_bytes.get() <= SLICED_BACKLOG_BYTES_MAX
         {
-            run.slice_bytes = Some((run.bytes() / 2).next_multiple_of(BLOCK_BYTES).min(SLICE_BYTES));
+            let slice_bytes = (run.bytes() / 2).next_multiple_of(BLOCK_BYTES).min(SLICE_BYTES);
+            run.slice_bytes = Some(slice_bytes);
+            run.slice_pause = self.bypass_delay() / run.bytes().div_ceil(slice_bytes) as u32;
             bypass.sliced.borrow_mut().insert(number, raft_group);
         }
+        bypass.idle_since.set(None);
         bypass.referenced.borrow_mut().insert(raft_group);
         bypass.bytes_since_checkpoints.set(bypass.bytes_since_checkpoints.get() + run.bytes() as u64);
         if bypass.bytes_since_checkpoints.get() >= self.journal_bytes() / CHECKPOINT_INTERVAL_DIVISOR {
             self.checkpoint_referenced();
         }
         drop(self.backend.spawn(async move { this.write_bypass(&log, number, run).await }));
+    }
+
+    /// The time over which to spread the next write. It is a part of the time without any, so a producer that
+    /// waits for each ack loses little, and delays never add up to a backlog.
+    fn bypass_delay(&self) -> Duration {
+        let idle =
+            self.bypass.idle_since.get().map_or(Duration::ZERO, |since| self.backend.now().since(since));
+        (idle * 3 / 4).min(Duration::from_millis(self.spec.limits.journal_bypass_delay_ms_max))
     }
 
     async fn write_bypass(&self, log: &RaftGroupLog<B>, number: u64, run: BypassWrite<B>) {
@@ -215,6 +229,9 @@ impl<B: IoBackend> ShardLog<B> {
         bypass.writing_since.borrow_mut().remove(&number);
         bypass.sliced.borrow_mut().remove(&number);
         drop(permit);
+        if bypass.writing_since.borrow().is_empty() {
+            bypass.idle_since.set(Some(self.backend.now()));
+        }
         match written {
             Ok(buffer) => {
                 let at = |position: u64| (position - locations[0].1.position) as usize;

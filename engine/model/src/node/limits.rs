@@ -84,6 +84,9 @@ pub struct Limits {
     /// and are written directly to their segment. This halves the bytes written and costs a second fsync
     /// before the ack. 0 disables the bypass. A full batch of the native client is slightly under 256 KiB.
     pub journal_bypass_bytes_min: usize,
+    /// Beside small appends, the slices of a bypass write are spread over at most this many milliseconds. On a
+    /// drive with a volatile cache, each small append flushes the slices that were written before it.
+    pub journal_bypass_delay_ms_max: u64,
     /// The most bytes of expired segment files that a shard keeps briefly, to reuse them for new segments.
     pub recycled_segments_bytes_max: u64,
     /// The default size in bytes at which a segment rolls; a topic's `segment.bytes` overrides it.
@@ -239,6 +242,7 @@ impl Limits {
             prefaults_cache: false,
             segment_flush_bytes: 128 * 1024,
             journal_bypass_bytes_min: 192 * 1024,
+            journal_bypass_delay_ms_max: 12,
             recycled_segments_bytes_max: 2 << 30,
             segment_bytes: 256 << 20,
             batch_bytes_max: 1024 * 1024 + 12,

@@ -58,6 +58,9 @@ impl Plan {
         if is_throttled && !config.is_set("spin_us") {
             fitted.spin_us = 0;
         }
+        if resources.needs_no_flush && !config.is_set("limits.journal_bypass_delay_ms_max") {
+            fitted.limits.journal_bypass_delay_ms_max = 0;
+        }
         fit_caches(&mut fitted, resources, shards.into());
         fit_descriptors(&mut fitted, resources, shards.into());
         let mut warnings = Vec::from_iter(disk::fit(&mut fitted, resources, shards.into())?);

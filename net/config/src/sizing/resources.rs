@@ -41,6 +41,8 @@ pub(super) struct Resources {
     pub(super) space: Option<Space>,
     /// The name of the filesystem or disk, if it is backed by memory.
     pub(super) memory_disk: Option<String>,
+    /// Whether all drives make a write durable without flushing their whole cache.
+    pub(super) needs_no_flush: bool,
     /// What `flumen tune probe` has measured on the first drive.
     pub(super) durable_writes_per_second: Option<u64>,
     /// The state of the data directory.
@@ -108,6 +110,11 @@ impl Resources {
                 .all()
                 .iter()
                 .find_map(|path| memory_disk(Fingerprint::of_directory(path))),
+            needs_no_flush: config
+                .data
+                .all()
+                .iter()
+                .all(|path| Fingerprint::of_directory(path).needs_no_flush()),
             durable_writes_per_second: flumen_tuning::load_profile_file(&config.profile_file())
                 .filter(|profile| profile.mismatch(&stored_on).is_none())
                 .and_then(|profile| profile.durable_writes_per_second()),

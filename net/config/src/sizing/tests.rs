@@ -26,6 +26,7 @@ fn machine(cpus: usize) -> Resources {
         descriptors: (1 << 20, 1 << 20),
         space: Some(Space { free: 900 * GIB, total: 1000 * GIB }),
         memory_disk: None,
+        needs_no_flush: false,
         durable_writes_per_second: None,
         directory: Directory::New,
     }
@@ -271,6 +272,7 @@ prop_compose! {
             descriptors: (soft, soft + more),
             space: Some(Space { free: (total as f64 * used) as u64, total }),
             memory_disk: None,
+needs_no_flush: false,
             durable_writes_per_second: milli,
             directory: old.map_or(Directory::New, |(shards, journal)| Directory::Formatted {
                 shards,

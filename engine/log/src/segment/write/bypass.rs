@@ -19,6 +19,7 @@ use flumen_model::{Code, Error, Offset, Result};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::slice::Chunks;
+use std::time::Duration;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -31,6 +32,8 @@ pub(crate) struct BypassWrite<B: IoBackend> {
     pub(crate) locations: Vec<(u64, BatchLocation)>,
     /// The size of its slices, between which other writes reach the device.
     pub(crate) slice_bytes: Option<usize>,
+    /// The pause between two slices.
+    pub(crate) slice_pause: Duration,
 }
 
 impl<B: IoBackend> BypassWrite<B> {
@@ -107,7 +110,7 @@ impl<B: IoBackend> BypassWriter<'_, B> {
         let locations = referenced.iter().map(|one| (one.index, one.location)).collect();
         referenced.into_iter().for_each(|one| inner.bypass.add_reference(one));
         inner.bypass.writing += 1;
-        Some(BypassWrite { file, blocks, stream, locations, slice_bytes: None })
+        Some(BypassWrite { file, blocks, stream, locations, slice_bytes: None, slice_pause: Duration::ZERO })
     }
 
     /// Performs a bypass write durably. Returns its buffer, from the start of the first batch to the end of
@@ -125,7 +128,17 @@ impl<B: IoBackend> BypassWriter<'_, B> {
         let path = || self.segments.path(bypass_write.locations[0].1.segment, FileKind::Log);
         let (written, buf) = match bypass_write.slice_bytes {
             None => file.write_at(buf, position, Durability::Durable).await,
-            Some(bytes) => (self.write_slices(backend, file, position, buf.bytes().chunks(bytes)).await, buf),
+            Some(bytes) => (
+                self.write_slices(
+                    backend,
+                    file,
+                    position,
+                    buf.bytes().chunks(bytes),
+                    bypass_write.slice_pause,
+                )
+                .await,
+                buf,
+            ),
         };
         let mut written = written.map_err(|error| write_failed(&path(), "write to", &error));
         if written.is_ok() && bypass_write.slice_bytes.is_some() {
@@ -152,8 +165,12 @@ impl<B: IoBackend> BypassWriter<'_, B> {
         file: &B::File,
         mut position: u64,
         slices: Chunks<'_, u8>,
+        pause: Duration,
     ) -> io::Result<()> {
-        for slice in slices {
+        for (number, slice) in slices.enumerate() {
+            if number > 0 && !pause.is_zero() {
+                backend.sleep(pause).await;
+            }
             let _turn = self.segments.spec.open_files.scheduler.turn_now(slice.len());
             let mut buf = backend.buf_unzeroed(slice.len());
             buf.bytes_mut().copy_from_slice(slice);
