@@ -66,4 +66,9 @@ pub trait Watcher {
     /// There may be more to read, or the partition was closed. The key is the one that the watcher registered
     /// with.
     fn on_progress(&self, key: u64);
+
+    /// As [`Watcher::on_progress`], if the only change is that batches of this total size were committed.
+    fn on_appended(&self, key: u64, _bytes: usize) {
+        self.on_progress(key);
+    }
 }

@@ -17,6 +17,7 @@ mod load;
 mod memory_acks;
 mod mirror_log;
 mod offset_gap;
+mod producer_budget;
 mod queue_size;
 mod reading;
 mod remote_log;
@@ -28,6 +29,7 @@ mod state;
 mod timestamps;
 mod transactions;
 mod waiters;
+mod watchers;
 
 pub(crate) use command::{PartitionCommand, move_log_start_command};
 pub(crate) use early_acks::EarlyAcks;
@@ -38,13 +40,16 @@ pub(crate) use index_budget::IndexBudget;
 pub use mirror_log::MirrorLog;
 pub use offset_gap::gaps_of;
 pub(crate) use offset_gap::{epoch_base_after, first_offset_in};
+pub use producer_budget::EarlyEviction;
+pub(crate) use producer_budget::ProducerBudget;
 pub(crate) use queue_size::{QueueSize, UnfinishedBytes};
 pub use reading::TailRead;
 pub use remote_log::RemoteLog;
 pub(crate) use share_groups::{unknown_share_group, withdraw_jobs};
 pub(crate) use state::PartitionState;
+pub use watchers::Watch;
+pub(crate) use watchers::WatcherPacer;
 
-use crate::PartitionName;
 use crate::ack::{Ack, Acks, Appended, Watcher};
 use crate::compaction::CompactionOrders;
 use crate::metadata::Replicas;
@@ -52,6 +57,7 @@ use crate::producers::{BatchSequence, Check, ProducerState, Producers};
 use crate::raft_replica::{Role, is_sole_replica};
 use crate::recent::RecentEntries;
 use crate::tiered::TieredState;
+use crate::{PartitionName, Shard};
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_log::segment::Segments;
@@ -66,21 +72,15 @@ use flumen_model::{
 };
 use flumen_replication::{Driver, Entry, EntryKind, Index, ProposeError, ReplicaId, Term};
 use load::WriteRate;
+use producer_budget::BudgetShare;
 use share_groups::ShareState;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use transactions::TransactionState;
 use waiters::{Requirement, Waiters};
-
-/// A watcher's registration. Dropping it does not end it; call [`Partition::unwatch`].
-#[must_use = "a partition keeps notifying a watcher until `unwatch` is called"]
-pub struct Watch(usize);
-
-/// A watcher and the key that it registered with.
-type WatchEntry = (Rc<dyn Watcher>, u64);
+use watchers::{Change, Watchers};
 
 /// One replica of a partition.
 pub struct Partition<B: IoBackend> {
@@ -92,6 +92,7 @@ pub struct Partition<B: IoBackend> {
     /// `None` while acknowledged data is missing; the replica then neither leads nor votes.
     pub(crate) driver: RefCell<Option<Driver>>,
     pub(crate) producers: RefCell<Producers>,
+    producer_budget: BudgetShare,
     follower_reads: follower_reads::FollowerReads,
     shares: ShareState,
     pub(crate) scans: scan_results::ScanResults,
@@ -125,8 +126,7 @@ pub struct Partition<B: IoBackend> {
     recent: RefCell<RecentEntries>,
     /// The partition's replicas and their locations.
     replicas: RefCell<Replicas>,
-    /// Oldest first: among workers that compete for a record, the one that has waited longest gets it.
-    watchers: RefCell<BTreeMap<usize, WatchEntry>>,
+    watchers: Rc<Watchers>,
     pub(crate) dirty: Cell<bool>,
     pub(crate) quiesced: Cell<bool>,
     announced: Cell<(ReplicaId, Term)>,
@@ -140,6 +140,7 @@ pub struct Partition<B: IoBackend> {
 
 impl<B: IoBackend> Partition<B> {
     pub(crate) fn new(
+        shard: &Shard<B>,
         log: Rc<RaftGroupLog<B>>,
         driver: Option<Driver>,
         machine: PartitionState,
@@ -158,6 +159,7 @@ impl<B: IoBackend> Partition<B> {
             name: OnceCell::new(),
             driver: RefCell::new(driver),
             producers: RefCell::new(machine.producers),
+            producer_budget: BudgetShare::new(shard.producer_budget.clone()),
             follower_reads: Default::default(),
             scans: Default::default(),
             shares: ShareState::new(machine.shares),
@@ -179,7 +181,7 @@ impl<B: IoBackend> Partition<B> {
             proposed: Cell::default(),
             recent: RefCell::new(recent),
             replicas: RefCell::default(),
-            watchers: RefCell::default(),
+            watchers: Watchers::new(&shard.watcher_pacer),
             dirty: Cell::new(false),
             quiesced: Cell::new(false),
             announced: Cell::default(),
@@ -543,9 +545,18 @@ impl<B: IoBackend> Partition<B> {
 
     /// Tells every watcher to read again.
     pub fn wake_watchers(&self) {
-        for (watcher, key) in self.watchers.borrow().values() {
-            watcher.on_progress(*key);
-        }
+        self.watchers.record(Change::Other);
+        self.notify_watchers();
+    }
+
+    /// Tells the watchers of the entries that were committed since the last call.
+    fn notify_watchers(&self) {
+        self.watchers.notify(|| self.shares.has_workers());
+    }
+
+    /// A number that grows whenever the watchers are notified. While it stays, a read finds nothing new.
+    pub fn notifications(&self) -> u64 {
+        self.watchers.notifications()
     }
 
     /// Fails all waiters and wakes all watchers.
@@ -564,22 +575,18 @@ impl<B: IoBackend> Partition<B> {
     /// a reference cycle: they hold connections, which hold the shard.
     pub(crate) fn drop_waiters(&self) {
         self.waiters.clear();
-        drop(self.watchers.take());
+        self.watchers.clear();
     }
 
     /// Notifies a watcher, with its key, whenever there may be more to read. Pass the result to
     /// [`Partition::unwatch`] to stop.
     pub fn watch(&self, watcher: Rc<dyn Watcher>, key: u64) -> Watch {
-        let mut watchers = self.watchers.borrow_mut();
-        let place = watchers.last_key_value().map_or(0, |(last, _)| last + 1);
-        watchers.insert(place, (watcher, key));
-        Watch(place)
+        self.watchers.add(watcher, key)
     }
 
     /// Ends a [`Partition::watch`], without scanning the other watchers.
     pub fn unwatch(&self, watch: Watch) {
-        let watcher = self.watchers.borrow_mut().remove(&watch.0);
-        drop(watcher);
+        self.watchers.remove(watch);
     }
 }
 

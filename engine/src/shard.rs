@@ -62,7 +62,9 @@ use crate::jobs::Jobs;
 use crate::leadership::LeadershipUpdates;
 use crate::metadata::{DriveState, MetadataView, Topic};
 use crate::metrics::ConnectionMetrics;
-use crate::partition::{EarlyAcks, Partition, move_log_start_command};
+use crate::partition::{
+    EarlyAcks, EarlyEviction, Partition, ProducerBudget, WatcherPacer, move_log_start_command,
+};
 use crate::raft_replica::{Peers, is_sole_replica};
 use crate::retention::ShardTime;
 use crate::table::{RaftGroupTable, sorted_keys};
@@ -139,6 +141,8 @@ pub struct Shard<B: IoBackend> {
     dirty: RefCell<Vec<RaftGroupId>>,
     committed: RefCell<Vec<Entry>>,
     early_acks: EarlyAcks<B>,
+    pub(crate) watcher_pacer: WatcherPacer,
+    pub(crate) producer_budget: Rc<ProducerBudget>,
     slab: RefCell<BytesMut>,
     unflushed_bytes: Cell<usize>,
     /// The logs of deleted topics whose files are not purged yet.
@@ -495,6 +499,16 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
+    /// The number of producers that were evicted since the start although they might still have retried.
+    pub fn early_evictions(&self) -> u64 {
+        self.producer_budget.evictions()
+    }
+
+    /// The last of those evictions, while its producer may still retry.
+    pub fn recent_eviction(&self) -> Option<EarlyEviction> {
+        self.producer_budget.recent_eviction(self.backend.now())
+    }
+
     /// Drops all remaining waiters after the core's tasks have ended. Otherwise reference cycles would leak
     /// the shard in a process that keeps running.
     pub fn drop_waiters(&self) {
@@ -514,6 +528,7 @@ impl<B: IoBackend> Shard<B> {
         self.clock.timers_changed.notify_one();
         self.leadership_updates.end();
         self.jobs.shares.close();
+        self.watcher_pacer.close();
         self.progress.notify_all();
     }
 }

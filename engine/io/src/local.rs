@@ -82,6 +82,16 @@ pub async fn join2<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>)
     (first.expect("the loop ends with both"), second.expect("the loop ends with both"))
 }
 
+/// The number of subscribers to wake before [`yield_to_deliveries`]. Each takes about 10 µs.
+pub const DELIVERIES_PER_STEP: usize = 8;
+
+/// Yields until the tasks that were just woken have built their responses, and the connections have sent
+/// them. The queue of ready tasks then stays short, and an ack passes through it several times.
+pub async fn yield_to_deliveries<H: IoBackend>(backend: &H) {
+    backend.yield_now().await;
+    backend.yield_now().await;
+}
+
 /// The error of an expired [`timeout`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Elapsed;

@@ -63,7 +63,7 @@ impl<B: IoBackend> EarlyAcks<B> {
             Ok(at) => all[at].1 = ack,
             Err(at) => all.insert(at, (partition.raft_group(), ack)),
         }
-        partition.wake_watchers();
+        partition.notify_watchers();
     }
 
     /// Waits for the acks that some partitions sent before this call; `None` if all are applied.

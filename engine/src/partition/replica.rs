@@ -1,5 +1,6 @@
 //! A partition as a Raft replica: how commits and leader changes affect it and its waiting appends.
 
+use super::watchers::Change;
 use super::{Partition, PartitionCommand, PartitionState};
 use crate::PartitionName;
 use crate::raft_replica::{RaftReplica, Role, is_sole_replica};
@@ -7,6 +8,7 @@ use crate::recent::RecentEntries;
 use bytes::Bytes;
 use flumen_io::{IoBackend, Mono};
 use flumen_log::RaftGroupLog;
+use flumen_model::batch::BatchView;
 use flumen_model::node::limits::{Limits, REASSIGNMENT_REPLICAS_MAX};
 use flumen_model::{Code, NodeId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
@@ -15,6 +17,17 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 impl<B: IoBackend> Partition<B> {
+    /// What a committed entry means to the watchers. A marker makes earlier records visible.
+    fn change_by(&self, entry: &Entry) -> Change {
+        let is_marker =
+            || self.has_transactions() && BatchView::parse(&entry.data).is_ok_and(|batch| batch.is_control());
+        if entry.kind == EntryKind::Batch && !is_marker() {
+            Change::Appended(entry.data.len())
+        } else {
+            Change::Other
+        }
+    }
+
     /// `min.insync.replicas`, capped as in Kafka at the assigned replicas, whether they vote or not and are
     /// online or not.
     pub(super) fn min_insync(&self) -> usize {
@@ -129,6 +142,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
 
     fn committed(&self, entry: &Entry, command: Option<&PartitionCommand>) -> Result<()> {
         self.apply(entry, command)?;
+        self.watchers.record(self.change_by(entry));
         if entry.kind == EntryKind::Batch {
             self.stalled.set(false);
             self.load.add(entry.data.len());
@@ -160,8 +174,10 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         if before != role || role == Role::Follower {
             self.next_offset.set(self.log.high_watermark());
         }
-        if before != role || has_committed {
+        if before != role {
             self.wake_watchers();
+        } else if has_committed {
+            self.notify_watchers();
         }
         self.release_held();
         self.ack_replicated_memory();

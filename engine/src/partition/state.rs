@@ -126,6 +126,7 @@ impl<B: IoBackend> Partition<B> {
             mirrored: &mut self.mirror.committed.borrow_mut(),
             tiered: &mut self.tiered.borrow_mut(),
         };
+        self.producer_budget.update(state.producers);
         state.producers.commit(entry.index.0);
         state.apply(entry, command)
     }

@@ -285,7 +285,7 @@ impl<B: IoBackend> Shard<B> {
             }
         };
         let machine = PartitionState::new(self.limits.producers_per_partition_max);
-        let partition = Rc::new(Partition::new(log, driver, machine, new_replica.settings.clone()));
+        let partition = Rc::new(Partition::new(self, log, driver, machine, new_replica.settings.clone()));
         partition.set_topic_name(new_replica.name.topic());
         partition.set_replicas(new_replica.replicas.clone());
         self.partitions.borrow_mut().insert(new_replica.raft_group, partition.clone());

@@ -4,7 +4,6 @@
 use super::apply_metadata::initial_point;
 use super::clock::RaftClock;
 use super::disk_health::DiskHealth;
-use super::event_summary::EventSummaries;
 use super::liveness::PeerLiveness;
 use super::roles::Roles;
 use super::{Shard, ShardHandle, UNFLUSHED_BYTES_MAX};
@@ -17,8 +16,9 @@ use crate::leadership::LeadershipUpdates;
 use crate::metadata::{DriveState, Metadata, MetadataView, state_replica};
 use crate::metrics::ConnectionMetrics;
 use crate::offsets::Offsets;
-use crate::partition::{EarlyAcks, Partition, PartitionCommand, PartitionState};
-use crate::retention::ShardTime;
+use crate::partition::{
+    EarlyAcks, Partition, PartitionCommand, PartitionState, ProducerBudget, WatcherPacer,
+};
 use crate::state_machine::ReplicatedStateMachine;
 use crate::state_machine::StateMachine;
 use crate::table::RaftGroupTable;
@@ -32,7 +32,7 @@ use flumen_log::{RaftGroupLog, RaftGroupState, ShardLogSpec};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, RaftGroupId, Result, TopicId};
 use flumen_replication::{Entry, ReplicaId, SnapshotPoint};
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -174,19 +174,11 @@ impl<B: IoBackend> Shard<B> {
             // member's directory anyway.
             recovered.log.journal().allow_large_appends();
         }
-        let handle = Rc::new(ShardHandle {
-            owner: OnceCell::new(),
-            backend: backend.clone(),
-            node: config.node,
-            id,
-            limits: limits.clone(),
-            topic_defaults: config.topic_defaults.clone(),
-            log: recovered.log.clone(),
-            events: Rc::new(EventSummaries::new(id)),
-            time: Rc::new(ShardTime::new(backend.clone(), &limits)),
-        });
+        let handle =
+            ShardHandle::new(&backend, (config.node, id), &limits, &config.topic_defaults, &recovered.log);
         let shard = Shard {
             clock: RaftClock::new(backend.now()),
+            producer_budget: Rc::new(ProducerBudget::new(&limits)),
             settings: super::settings::LiveSettings::new(&limits),
             drive: DriveMonitor::new(Duration::from_millis(limits.slow_drive_ms_min)),
             activity: super::activity::ActivityState::new(backend.now(), backend.wall_ms()),
@@ -218,6 +210,7 @@ impl<B: IoBackend> Shard<B> {
             dirty: RefCell::default(),
             committed: RefCell::default(),
             early_acks: EarlyAcks::new(),
+            watcher_pacer: WatcherPacer::new(),
             slab: RefCell::new(BytesMut::new()),
             unflushed_bytes: Cell::new(0),
             retiring: RefCell::default(),
@@ -284,7 +277,8 @@ impl<B: IoBackend> Shard<B> {
         let entries =
             raft_group.restored.as_ref().map(|restored| restored.entries.clone()).unwrap_or_default();
         let driver = raft_group.restored.map(|restored| self.new_driver(id, replica, restored));
-        let partition = Partition::new(raft_group.log, driver, machine, Rc::new(TopicSettings::default()));
+        let partition =
+            Partition::new(self, raft_group.log, driver, machine, Rc::new(TopicSettings::default()));
         partition.track_producers(&entries);
         self.partitions.borrow_mut().insert(id, Rc::new(partition));
     }

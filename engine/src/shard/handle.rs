@@ -41,6 +41,27 @@ pub(crate) struct ShardHandle<B: IoBackend> {
 
 /// Tasks and metadata.
 impl<B: IoBackend> ShardHandle<B> {
+    /// The handle of a shard that is being opened.
+    pub(super) fn new(
+        backend: &B,
+        (node, id): (NodeId, ShardId),
+        limits: &Limits,
+        topic_defaults: &TopicSettings,
+        log: &Rc<ShardLog<B>>,
+    ) -> Rc<ShardHandle<B>> {
+        Rc::new(ShardHandle {
+            owner: OnceCell::new(),
+            backend: backend.clone(),
+            node,
+            id,
+            limits: limits.clone(),
+            topic_defaults: topic_defaults.clone(),
+            log: log.clone(),
+            events: Rc::new(EventSummaries::new(id)),
+            time: Rc::new(ShardTime::new(backend.clone(), limits)),
+        })
+    }
+
     fn shard(&self) -> Rc<Shard<B>> {
         self.owner.get().and_then(Weak::upgrade).expect("a job's caller or its task holds the shard")
     }

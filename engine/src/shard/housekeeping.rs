@@ -46,6 +46,7 @@ impl<B: IoBackend> Shard<B> {
         let shard = self.clone();
         drop(self.backend.spawn(async move { shard.run_clock().await }));
         self.jobs.shares.start();
+        drop(self.backend.spawn(self.watcher_pacer.clone().run(self.backend.clone())));
         drop(self.backend.spawn(StateExpiry::run(self.clone())));
     }
 

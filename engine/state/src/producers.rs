@@ -7,6 +7,7 @@
 //! [`Producers::truncate_from`] discards it. Followers also prepare the batches that they append, so that a
 //! new leader knows the end of its log.
 
+mod eviction;
 mod expiry;
 mod history;
 mod sequence;
@@ -81,6 +82,8 @@ struct Slot {
     used_at: u32,
     /// The epoch of its last batch or marker, for `DescribeProducers`. It is not part of snapshots.
     last_epoch: i16,
+    /// It comes from a snapshot, and has not written since.
+    is_restored: bool,
     /// Links in the LRU list, which contains only producers with a history.
     newer: usize,
     older: usize,
@@ -114,6 +117,8 @@ pub struct Producers {
     /// Seconds since the table was created or restored. Batch timestamps are the client's, and may be years
     /// old.
     clock: u32,
+    is_growth_stopped: bool,
+    overflow: Option<Box<eviction::Overflow>>,
 }
 
 impl Producers {
@@ -132,6 +137,8 @@ impl Producers {
             known: 0,
             pinned: BTreeSet::new(),
             clock: 0,
+            is_growth_stopped: false,
+            overflow: None,
         }
     }
 
@@ -347,18 +354,19 @@ impl Producers {
                 newest_pending: NONE,
                 used_at: 0,
                 last_epoch: 0,
+                is_restored: false,
                 newer: END,
                 older: END,
             })
         })
     }
 
-    /// Adds a committed batch to a producer's history, and evicts the least recently used producer if the
-    /// table is over its limit. Offsets only grow, so commit order is the order of last offsets. Batches in
-    /// flight must not affect eviction, or replicas would diverge; an evicted producer's batches in flight
-    /// stay known.
+    /// Adds a committed batch to a producer's history, and evicts another producer if the table is full.
+    /// Batches in flight must not affect eviction, or replicas would diverge; an evicted producer's batches in
+    /// flight stay known.
     fn remember(&mut self, key: usize, epoch: i16, batch: BatchMetadata) {
-        if self.slots[key].history.is_known() {
+        let was_known = self.slots[key].history.is_known();
+        if was_known {
             self.unlink(key);
         }
         let slot = &mut self.slots[key];
@@ -366,10 +374,10 @@ impl Producers {
         slot.history.remember(epoch, batch);
         slot.used_at = self.clock;
         slot.last_epoch = epoch;
+        slot.is_restored = false;
         self.link_newest(key);
-        if self.known > self.producers_max + self.pinned.len() {
-            let oldest = self.by_last_use().find(|slot| !self.pinned.contains(&slot.producer));
-            self.forget(self.by_id[&oldest.expect("there are more producers than pinned ones").producer]);
+        if !was_known {
+            self.make_space_for(self.slots[key].producer);
         }
     }
 

@@ -61,6 +61,7 @@ const TABLE: &[(&[&str], Equivalent)] = &[
     (&["log.message.timestamp.after.max.ms"], Key("topic.message.timestamp.after.max.ms")),
     (&["log.message.timestamp.before.max.ms"], Key("topic.message.timestamp.before.max.ms")),
     (&["message.max.bytes"], Key("limits.batch_bytes_max")),
+    (&["fetch.max.bytes"], Key("limits.fetch_bytes_max")),
     (&["offsets.retention.minutes"], Scaled("limits.offsets_retention_ms", MINUTE_MS)),
     (&["group.initial.rebalance.delay.ms"], Key("limits.group_initial_rebalance_delay_ms")),
     (&["group.min.session.timeout.ms"], Key("limits.group_session_ms_min")),

@@ -171,6 +171,7 @@ pub(crate) fn keys() -> Vec<Key> {
     keys.extend(tiering());
     keys.extend(client_limits());
     keys.extend(limits());
+    keys.extend(producer_and_fetch_limits());
     keys.extend(disk_limits());
     keys
 }
@@ -522,15 +523,6 @@ fn limits() -> Vec<Key> {
         key!("limits" "scrub_interval_ms", Duration, limits.scrub_interval_ms,
             "How often a node in a cluster scrubs its data: it reads everything, at 4 MiB/s per shard, \
              and repairs corrupt data from other replicas. 0 disables scrubbing."),
-        key!("limits" "producers_per_partition_max", Count, limits.producers_per_partition_max,
-            "Maximum number of idempotent producers that a partition tracks. Beyond it, the least \
-             recently used is evicted."),
-        key!("limits" "producers_per_shard_max", Count, limits.producers_per_shard_max,
-            "Number of producer states per shard, one for each producer in each partition, above which the \
-             partitions with the most evict idle ones."),
-        key!("limits" "producer_id_retention_ms", Duration, limits.producer_id_retention_ms,
-            "How long a partition keeps the state of an idle producer (Kafka's producer.id.expiration.ms). \
-             A later retry is stored twice, so keep it above the producers' delivery timeout."),
         key!("limits" "batch_bytes_max", Size, limits.batch_bytes_max,
             "Default maximum size of a record batch (the topic setting max.message.bytes). At most 16 MiB."),
         key!("limits" "open_segments_max", Count, limits.open_segments_max,
@@ -540,6 +532,24 @@ fn limits() -> Vec<Key> {
             "A connection that is idle for this long is closed."),
         key!("limits" "handshake_ms_max", Duration, limits.handshake_ms_max,
             "Timeout for a new connection's handshake."),
+    ]
+}
+
+fn producer_and_fetch_limits() -> Vec<Key> {
+    vec![
+        key!("limits" "producers_per_partition_max", Count, limits.producers_per_partition_max,
+            "Maximum number of idempotent producers that a partition tracks. Beyond it, each new one \
+             replaces another, whose retry is then stored twice."),
+        key!("limits" "producers_per_shard_max", Count, limits.producers_per_shard_max,
+            "Number of producer states per shard, one for each producer in each partition, above which the \
+             partitions with the most evict idle ones. At ten times this number, large partitions also \
+             evict active ones."),
+        key!("limits" "producer_id_retention_ms", Duration, limits.producer_id_retention_ms,
+            "How long a partition keeps the state of an idle producer (Kafka's producer.id.expiration.ms). \
+             A later retry is stored twice, so keep it above the producers' delivery timeout."),
+        key!("limits" "fetch_bytes_max", Size, limits.fetch_bytes_max,
+            "Maximum size of a Kafka fetch response (Kafka's fetch.max.bytes). Only a consumer that is \
+             catching up gets more than 4 MiB, and only while its core has memory for that."),
     ]
 }
 

@@ -156,6 +156,7 @@ mod tests {
         let log_start = Offset(log_start);
         let high_watermark = Offset(high_watermark);
         let shard = flumen_node::ShardReport {
+            early_evictions: 0,
             is_offline: false,
             stalls: Default::default(),
             activity: Default::default(),

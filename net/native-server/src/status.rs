@@ -54,6 +54,10 @@ pub(crate) fn status_json<B: IoBackend>(
             "drive_numa_node": placement.drive_numa_node,
         });
     }
+    if let Some(eviction) = shard.recent_eviction() {
+        status["producer_eviction"] =
+            serde_json::json!({ "partition": eviction.partition.to_string(), "setting": eviction.setting });
+    }
     for limit in shard.group_coordinator().into_iter().flat_map(|coordinator| coordinator.limit_usage()) {
         status["coordinator_limits"][limit.name] =
             serde_json::json!({ "used": limit.used, "max": limit.max, "reached": limit.is_reached });

@@ -75,6 +75,8 @@ pub struct ShardReport {
     pub partitions_corrupt: usize,
     /// The producers of all its partitions.
     pub producer_states: usize,
+    /// The producers that it has evicted although they might still have retried.
+    pub early_evictions: u64,
     /// The replication status of its Raft groups; `None` on a standalone node.
     pub status: Option<ShardStatus>,
     /// The counters of its journal writer.
@@ -187,6 +189,7 @@ async fn of_shard<B: IoBackend>(shard: &Rc<Shard<B>>) -> ShardReport {
         is_offline: shard.is_offline(&shard.view()),
         partitions_corrupt,
         producer_states,
+        early_evictions: shard.early_evictions(),
         records_missing: status.records_missing,
         status: shard.view().is_cluster().then_some(status),
         activity: shard.activity(),

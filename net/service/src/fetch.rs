@@ -1,24 +1,27 @@
 //! Delayed fetch on one shard: reads several partitions and waits until they have enough data. Batches are
-//! returned as the log stores them. After a wake-up, only the partitions that advanced are read again.
+//! returned as the log stores them. It reads again only when enough bytes may have arrived, and only the
+//! partitions that advanced.
 
 use crate::ShardService;
+use crate::fetch_waiter::FetchWaiter;
 use bytes::Bytes;
 use flumen_engine::stored_offsets::end_of_exhausted_batch;
 use flumen_engine::{Partition, StableRead, TailRead, Watcher};
 use flumen_io::IoBackend;
-use flumen_io::local::{Notify, timeout};
+use flumen_io::local::timeout;
 use flumen_model::batch::Batches;
 use flumen_model::node::transactions::{Isolation, upgrade_gap_markers};
 use flumen_model::{Offset, Result};
 use flumen_rpc::{CompleteFetch, Fetch, FetchPart, FetchSource, FetchedPart, REFUSED_WAIT, fetch_deadline};
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::cell::Cell;
 use std::future::{Future, ready};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// The core is yielded after reading this many partitions, which takes about 100 µs.
 const YIELD_EVERY_PARTS: usize = 1000;
+/// The same for the bytes that it has collected.
+const YIELD_EVERY_BYTES: usize = 4 << 20;
 
 /// The results of a fetch so far, with running totals.
 struct FetchState {
@@ -27,6 +30,8 @@ struct FetchState {
     bytes: usize,
     failed: usize,
     truncated: usize,
+    /// The sum of [`Partition::notifications`] before each read.
+    notifications: Cell<u64>,
 }
 
 impl FetchState {
@@ -51,43 +56,19 @@ impl FetchState {
             || (self.failed > 0 && !self.request.was_refused)
     }
 
+    /// The least that must be appended before the fetch can complete: by `bytes_min`, or because a partition
+    /// then has more than its own limit.
+    fn bytes_missing(&self) -> usize {
+        let spaces = self.parts.iter().zip(&self.request.parts).map(|(found, part)| match found {
+            Ok(found) => part.bytes_max.saturating_sub(bytes_of(&found.records)),
+            Err(_) => 0,
+        });
+        spaces.fold(self.request.bytes_min.saturating_sub(self.bytes), usize::min)
+    }
+
     /// The total time to wait for more data.
     fn wait(&self) -> Duration {
         if self.failed > 0 { self.request.wait.min(REFUSED_WAIT) } else { self.request.wait }
-    }
-}
-
-/// The wake-up state of a waiting fetch.
-#[derive(Default)]
-pub(crate) struct FetchWaiter {
-    /// The indexes of the partitions that have advanced.
-    advanced: RefCell<BTreeSet<usize>>,
-    /// The fetch must complete now with the data that it has.
-    must_complete: Cell<bool>,
-    wake: Notify,
-}
-
-impl FetchWaiter {
-    pub(crate) fn complete(&self) {
-        self.must_complete.set(true);
-        self.wake.notify_one();
-    }
-
-    pub(crate) fn must_complete(&self) -> bool {
-        self.must_complete.get()
-    }
-
-    /// Waits until a partition advances or the fetch must complete.
-    pub(crate) async fn woken(&self) {
-        self.wake.notified().await;
-        self.advanced.borrow_mut().clear();
-    }
-}
-
-impl Watcher for FetchWaiter {
-    fn on_progress(&self, key: u64) {
-        self.advanced.borrow_mut().insert(key as usize);
-        self.wake.notify_one();
     }
 }
 
@@ -108,11 +89,12 @@ impl<B: IoBackend> ShardService<B> {
             self.shard.wait_for_acked(|_| true).await;
             let all = 0..request.parts.len();
             let parts = vec![Ok(FetchedPart::default()); all.len()];
-            let mut state = FetchState { request, parts, bytes: 0, failed: 0, truncated: 0 };
+            let mut state =
+                FetchState { request, parts, bytes: 0, failed: 0, truncated: 0, notifications: Cell::new(0) };
             self.read_parts(&mut state, all).await;
-            if !state.request.wait.is_zero() && !state.is_enough() && !waiter.must_complete.get() {
+            if !state.request.wait.is_zero() && !state.is_enough() && !waiter.must_complete() {
                 Box::pin(self.wait_for_more(&mut state, &waiter)).await;
-            } else if !waiter.must_complete.get() {
+            } else if !waiter.must_complete() {
                 self.spare_waiter.set(Some(waiter));
             }
             self.fetches.borrow_mut().remove(&fetch_id);
@@ -130,21 +112,23 @@ impl<B: IoBackend> ShardService<B> {
                 Some((partition, watch))
             })
             .collect();
-        // Records that arrived between the first read and the watch would cause no wake-up.
-        *waiter.advanced.borrow_mut() = (0..state.parts.len()).collect();
+        // A change between the first read and the watch has caused no wake-up.
+        let notifications = watched.iter().map(|(partition, _)| partition.notifications()).sum::<u64>();
+        if watched.len() != state.parts.len() || notifications != state.notifications.get() {
+            (0..state.parts.len()).for_each(|part| waiter.on_progress(part as u64));
+        }
         let backend = self.shard.backend();
         let began = backend.now();
-        loop {
-            let parts = waiter.advanced.take();
+        while !state.is_enough() && !waiter.must_complete() {
+            let left = fetch_deadline(began, state.wait()).since(backend.now());
+            waiter.sleep_through(state.bytes_missing());
+            let is_over = left.is_zero() || timeout(backend, left, waiter.woken()).await.is_err();
+            // This includes the appends that were too small for a wake-up.
+            let parts = waiter.take_changed();
             // Clear the old results first, so that they do not count against the size limit.
             parts.iter().for_each(|part| state.replace(*part, Ok(FetchedPart::default())));
             self.read_parts(state, parts).await;
-            let left = fetch_deadline(began, state.wait()).since(backend.now());
-            if state.is_enough()
-                || waiter.must_complete.get()
-                || left.is_zero()
-                || timeout(backend, left, waiter.wake.notified()).await.is_err()
-            {
+            if is_over {
                 break;
             }
         }
@@ -165,8 +149,10 @@ impl<B: IoBackend> ShardService<B> {
     async fn read_parts(&self, state: &mut FetchState, parts: impl IntoIterator<Item = usize>) {
         for (count, part) in (1..).zip(parts) {
             let now = self.read_part(state, &state.request.parts[part]).await;
+            let before = state.bytes;
             state.replace(part, now);
-            if count % YIELD_EVERY_PARTS == 0 {
+            if count % YIELD_EVERY_PARTS == 0 || state.bytes / YIELD_EVERY_BYTES > before / YIELD_EVERY_BYTES
+            {
                 self.shard.backend().yield_now().await;
             }
         }
@@ -176,10 +162,11 @@ impl<B: IoBackend> ShardService<B> {
     /// makes progress (KIP-74).
     async fn read_part(&self, state: &FetchState, part: &FetchPart) -> Result<FetchedPart> {
         let partition = self.partition(part.raft_group, part.leader_epoch)?;
+        state.notifications.set(state.notifications.get() + partition.notifications());
         self.watches.watch(state.request.fetch_id, &partition);
         if state.request.is_multi_shard && partition.is_acked_ahead() {
             // The client's next request must not reuse this result.
-            partition.wake_watchers();
+            self.watches.report(state.request.fetch_id, part.raft_group);
         }
         let usual = part.bytes_max.min(state.request.bytes_max);
         let bytes_max = usual.min(state.request.bytes_max.saturating_sub(state.bytes));

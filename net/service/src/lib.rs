@@ -13,6 +13,7 @@ mod defaults;
 mod dispatch;
 mod drive;
 mod fetch;
+mod fetch_waiter;
 mod partition_requests;
 mod queue;
 mod queue_offsets;

@@ -2,7 +2,7 @@
 //! of its own.
 
 use crate::ShardService;
-use crate::fetch::FetchWaiter;
+use crate::fetch_waiter::FetchWaiter;
 use flumen_engine::share_partitions::{FinishedPage, JobPage, JobScan, PendingLocks};
 use flumen_engine::shares::{AcknowledgeType, HeldJobs, Holder, Share};
 use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};

@@ -3,7 +3,7 @@
 //! The service never duplicates a decision of the shard.
 
 use crate::appender::Appender;
-use crate::fetch::FetchWaiter;
+use crate::fetch_waiter::FetchWaiter;
 use crate::read_ahead::ReadAhead;
 use crate::transaction_coordinator::TransactionCoordinator;
 use crate::watches::Watches;

@@ -49,6 +49,11 @@ impl<B: IoBackend> Watches<B> {
         }
     }
 
+    /// Reports a watched partition to one client as if it had changed.
+    pub(crate) fn report(&self, client: FetchId, raft_group: RaftGroupId) {
+        let _ = self.changes.try_push((client, raft_group));
+    }
+
     /// Ends all watches of a client.
     pub(crate) fn end(&self, client: FetchId) {
         let watches = self.by_client.borrow_mut().remove(&client).unwrap_or_default();

@@ -64,6 +64,13 @@ pub const DESCRIPTORS_SHARE_MIN: u64 = 16;
 /// the device.
 pub const BYPASS_BYTES_IN_FLIGHT_MAX: usize = 4 << 20;
 
+/// A producer may retry a batch for this long: librdkafka's delivery timeout.
+pub const PRODUCER_RETRY_WINDOW: std::time::Duration = std::time::Duration::from_secs(300);
+/// A partition may keep this many producers however many the rest of its shard has.
+pub const PRODUCERS_PER_PARTITION_GUARANTEED: usize = 4096;
+/// Above those, the partitions of a shard share this multiple of [`Limits::producers_per_shard_max`].
+pub const PRODUCER_BUDGET_FACTOR: usize = 10;
+
 /// The limits of one node's process. They may differ between nodes and between restarts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -110,8 +117,8 @@ pub struct Limits {
     /// The most bytes that a shard reads ahead for Kafka consumers. Each partition that is being read from
     /// disk takes 1 MiB.
     pub read_ahead_bytes_max: usize,
-    /// The most idempotent producers whose state a partition keeps. Above it, the least recently used is
-    /// evicted.
+    /// The most idempotent producers whose state a partition keeps. Above it, each new one replaces
+    /// another.
     pub producers_per_partition_max: usize,
     /// The producer states of a shard, one for each producer in each partition, above which idle ones are
     /// evicted.
@@ -129,6 +136,9 @@ pub struct Limits {
     /// The most response bytes queued on one connection. Above it, the node stops reading from the
     /// connection.
     pub reply_bytes_per_connection_max: usize,
+    /// The largest Kafka fetch response; Kafka's `fetch.max.bytes`. Only a client that is catching up gets more
+    /// than `reply_bytes_per_connection_max`.
+    pub fetch_bytes_max: usize,
     /// The most flow-control credit, in bytes, that one subscription may hold.
     pub credit_bytes_max: u32,
     /// The most push subscriptions on one connection.
@@ -252,7 +262,7 @@ impl Limits {
             read_bytes_in_flight_max: 4 << 20,
             read_request_bytes: 2 << 20,
             read_ahead_bytes_max: 32 << 20,
-            producers_per_partition_max: 4096,
+            producers_per_partition_max: 100_000,
             producers_per_shard_max: 100_000,
             producer_id_retention_ms: 24 * 3_600_000,
             connections_max: 20_000,
@@ -260,6 +270,7 @@ impl Limits {
             connections_per_address_overrides: Default::default(),
             requests_in_flight_per_connection_max: 4096,
             reply_bytes_per_connection_max: 4 << 20,
+            fetch_bytes_max: 55 << 20,
             credit_bytes_max: 64 << 20,
             pushes_per_connection_max: 4096,
             handshake_ms_max: 10_000,

@@ -39,6 +39,8 @@ struct BatchRow {
 impl Producers {
     /// Appends the committed table to `out`.
     pub fn snapshot(&self, out: &mut BytesMut) {
+        // Growing the buffer in steps would copy a large table several times.
+        out.reserve(self.known * (size_of::<ProducerRow>() + PRODUCER_BATCHES_KEPT * size_of::<BatchRow>()));
         out.put_u16_le(VERSION);
         put_count(out, self.known);
         for Slot { producer, history, .. } in self.by_last_use() {
@@ -98,7 +100,8 @@ impl Producers {
             return Err("a producer appears twice");
         }
         let key = self.slot_of(producer);
-        self.slots[key] = Slot { history, newest_pending: NONE, ..self.slots[key].clone() };
+        self.slots[key] =
+            Slot { history, newest_pending: NONE, is_restored: true, ..self.slots[key].clone() };
         self.link_newest(key);
         Ok(())
     }

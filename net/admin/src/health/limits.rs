@@ -1,4 +1,5 @@
-//! Findings about the coordinator's limits: a warning near one, and a problem at one.
+//! Findings about the limits on state that clients can grow: a warning near one, and a problem at one that
+//! rejects requests.
 
 use super::snapshot::number;
 use flumen_config::display::{bytes, count};
@@ -18,9 +19,19 @@ pub fn problems(shard: &Value) -> impl Iterator<Item = String> {
     findings(shard, true)
 }
 
-/// The limits at which it soon will.
+/// The limits at which it soon will, or at which it forgets producers.
 pub(super) fn warnings(shard: &Value) -> impl Iterator<Item = String> {
-    findings(shard, false)
+    findings(shard, false).chain(producer_eviction(shard))
+}
+
+fn producer_eviction(shard: &Value) -> Option<String> {
+    let eviction = &shard["producer_eviction"];
+    Some(format!(
+        "partition {} has evicted idempotent producers that may still retry, so a retry would be stored \
+         twice: raise {}",
+        eviction["partition"].as_str()?,
+        eviction["setting"].as_str()?
+    ))
 }
 
 fn findings(shard: &Value, is_reached: bool) -> impl Iterator<Item = String> {

@@ -75,6 +75,7 @@ fn shard(number: u16) -> ShardReport {
         partitions: Vec::new(),
         partitions_corrupt: number.into(),
         producer_states: 7,
+        early_evictions: 3,
         status: Some(ShardStatus {
             diverged: 0,
             is_drive_slow: number == 1,

@@ -2,6 +2,7 @@
 
 mod error_codes;
 mod features;
+mod fleets;
 mod limits;
 mod producer_state;
 mod protocol;

@@ -228,3 +228,21 @@ fn restarts_do_not_extend_a_transactions_timeout() {
         assert_eq!(node.ends().await, [2, 2]);
     });
 }
+
+#[test]
+fn a_marker_completes_a_fetch_that_waits_for_more_bytes_than_it_has_itself() {
+    on_node(&[], async |node| {
+        let producer = node.producer("a").await;
+        node.send(&producer, &"x".repeat(2_000)).await;
+        let reader = node.nodes.kafka_anonymous(1).await;
+        let request = fetch(&["t"], 0).with_isolation_level(1).with_min_bytes(1_500).with_max_wait_ms(30_000);
+        let began = node.nodes.backend.now();
+        let commit = async {
+            node.sleep(1).await;
+            node.end(&producer, true).await;
+        };
+        let (mut response, ()) = flumen_io::local::join2(call(&reader, 12, &request), commit).await;
+        assert_eq!(values(&response.responses[0].partitions.remove(0).records.unwrap()).len(), 1);
+        assert_eq!(node.nodes.backend.now().since(began).as_secs(), 1);
+    });
+}
