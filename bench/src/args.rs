@@ -102,6 +102,33 @@ pub enum BenchCommand {
     Load,
     /// Measure catch-up reads from disk, their effect on producers, and end-to-end latency.
     Read,
+    /// Measure a feed with many subscribers: the time until the last has a record, and the acks of another
+    /// topic meanwhile.
+    #[command(after_help = "\
+Examples:
+  flumen bench fan-out --html fan-out.html
+  flumen bench fan-out --subscribers 100 --rate 200")]
+    FanOut {
+        /// The number of subscribers, each with its own connection.
+        #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
+        subscribers: u32,
+        /// Records per second.
+        #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+        rate: u32,
+    },
+    /// Measure the acks of a fleet of devices with a connection each, and acks beside batches of 1 MB.
+    #[command(after_help = "\
+Examples:
+  flumen bench fleet --html fleet.html
+  flumen bench fleet --producers 1000 --rate 20000")]
+    Fleet {
+        /// The number of producers.
+        #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+        producers: u32,
+        /// Records per second of all producers together.
+        #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+        rate: u32,
+    },
     /// Measure the cost of security: TLS and SCRAM against plaintext, 10,000 ACLs against a few, and produce
     /// latency during a storm of handshakes and of wrong passwords.
     Security,

@@ -134,6 +134,12 @@ pub fn run_benchmark(args: &BenchArgs, launchers: &Launchers) -> Result<Document
         BenchCommand::Ack => subcommands::ack::plan(&environment, &common, launchers.nodes()?)?,
         BenchCommand::Load => subcommands::load::plan(&environment, &common, launchers.nodes()?)?,
         BenchCommand::Read => subcommands::read::plan(&environment, &common, launchers.nodes()?)?,
+        BenchCommand::FanOut { subscribers, rate } => {
+            subcommands::crowds::fan_out(&environment, &common, launchers.nodes()?, subscribers, rate)?
+        }
+        BenchCommand::Fleet { producers, rate } => {
+            subcommands::crowds::fleet(&environment, &common, launchers.nodes()?, producers, rate)?
+        }
         BenchCommand::Replicated => {
             subcommands::replicated::plan(&environment, &common, launchers.members()?)?
         }

@@ -3,6 +3,7 @@
 pub mod ack;
 pub mod backends;
 pub mod baseline;
+pub mod crowds;
 pub mod load;
 pub mod node;
 pub mod read;

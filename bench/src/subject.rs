@@ -2,6 +2,7 @@
 //! traits hide the client, so nothing here depends on the protocol.
 
 pub mod child;
+mod crowd;
 pub mod idle;
 pub mod native;
 pub mod parts;
@@ -34,6 +35,17 @@ pub enum Until {
     Delivered,
 }
 
+/// The connections of a load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clients {
+    /// One producer, with a connection to each shard.
+    One,
+    /// This many producers, which send in turn.
+    Producers(u32),
+    /// One producer, and this many subscribers of the first partition.
+    Subscribers(u32),
+}
+
 /// What a producer sends. The topic is created when missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
@@ -54,6 +66,8 @@ pub struct Load {
     pub keep_bytes: Option<u64>,
     /// Whether the topic has `quorum-memory` durability. Applies only if this load creates the topic.
     pub in_memory: bool,
+    /// Its connections.
+    pub clients: Clients,
 }
 
 /// The amount that a reader has read.

@@ -10,7 +10,7 @@ use crate::limit::{Base, Limit};
 use crate::measure::figures::Figure;
 use crate::plan::{Environment, Plan};
 use crate::subject::parts::LoadMode;
-use crate::subject::{Load, Nodes, Until};
+use crate::subject::{Clients, Load, Nodes, Until};
 use flumen_model::error::Result;
 use std::sync::Arc;
 
@@ -29,6 +29,7 @@ pub(super) const BATCHES: Load = Load {
     until: Until::Delivered,
     keep_bytes: None,
     in_memory: false,
+    clients: Clients::One,
 };
 /// One record that fills a 1 MiB batch, leaving space for the header.
 pub(super) const LARGE: Load = Load {
@@ -40,6 +41,7 @@ pub(super) const LARGE: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
+    clients: Clients::One,
 };
 pub(super) const MANY: Load = Load { topic: "bench-many", partitions: 1_000, ..OPEN };
 

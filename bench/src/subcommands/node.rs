@@ -6,7 +6,7 @@ use crate::baseline::backend::BackendBaseline;
 use crate::measure::Part;
 use crate::plan::Environment;
 use crate::subject::parts::NodeUnderTest;
-use crate::subject::{Load, Nodes, SECURED_HOST, Start, Until};
+use crate::subject::{Clients, Load, Nodes, SECURED_HOST, Start, Until};
 use flumen_model::error::{Code, Error, Result};
 use std::path::Path;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ pub const SINGLE: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
+    clients: Clients::One,
 };
 
 /// The same for an open-loop load.

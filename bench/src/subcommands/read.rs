@@ -10,7 +10,7 @@ use crate::limit::{Base, Limit};
 use crate::measure::figures::Figure;
 use crate::plan::{Environment, Plan};
 use crate::subject::parts::LoadMode;
-use crate::subject::{Load, Nodes, Until};
+use crate::subject::{Clients, Load, Nodes, Until};
 use flumen_model::error::Result;
 use std::sync::Arc;
 
@@ -29,6 +29,7 @@ pub(super) const STORED: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
+    clients: Clients::One,
 };
 const TAIL: Load = Load { topic: "bench-tail", until: Until::Delivered, ..SINGLE };
 

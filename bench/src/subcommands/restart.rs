@@ -8,7 +8,7 @@ use crate::limit::{Base, Limit};
 use crate::measure::figures::Figure;
 use crate::plan::{Environment, Plan};
 use crate::subject::restart::{Restart, Stored};
-use crate::subject::{Load, Nodes, Until};
+use crate::subject::{Clients, Load, Nodes, Until};
 use flumen_model::error::{Code, Error, Result};
 use std::sync::Arc;
 
@@ -28,6 +28,7 @@ const LOAD: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
+    clients: Clients::One,
 };
 
 /// The plan of `bench restart`. Only nodes that this program starts can be killed.

@@ -1,9 +1,10 @@
 //! A node accessed through the native protocol: per-shard connections, topics and counters. It uses raw
 //! connections with one batch per request, so that client-side batching and lingering are not measured.
 
+use super::crowd::CrowdTarget;
 use super::reading::NativeReader;
 use super::target::NativeTarget;
-use super::{Load, Node, Reader};
+use super::{Clients, Load, Node, Reader};
 use crate::drive::Target;
 use crate::measure::ServerCounters;
 use flumen_client::blocking::RawConnection;
@@ -194,7 +195,11 @@ impl Node for NativeNode {
 
     fn producer(&self, load: &Load) -> Result<Box<dyn Target>> {
         let places = self.topic(load.topic, Some(load))?;
-        Ok(Box::new(NativeTarget::open(load, &places, |shard| self.dial(shard))?))
+        let dial = |shard| self.dial(shard);
+        Ok(match load.clients {
+            Clients::One => Box::new(NativeTarget::open(load, &places, dial)?),
+            _ => Box::new(CrowdTarget::open(load, &places, dial)?),
+        })
     }
 
     fn reader(&self, topic: &str) -> Result<Box<dyn Reader>> {

@@ -217,6 +217,7 @@ const LOAD: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
+    clients: crate::subject::Clients::One,
 };
 const SHORT: ClosedLoop = ClosedLoop { window: 8, warm_up: Duration::ZERO, length: Duration::from_secs(1) };
 

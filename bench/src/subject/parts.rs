@@ -2,7 +2,7 @@
 //! cleanup are never within the measured time.
 
 use super::watching::watch;
-use super::{Load, Node, ReadCount, Storm};
+use super::{Clients, Load, Node, ReadCount, Storm};
 use crate::baseline::Testbed;
 use crate::baseline::testbed::{on_cpu, warm_up};
 use crate::drive::{ClosedLoop, OpenLoop, OpenLoopRun, run_closed, run_count, run_open};
@@ -50,6 +50,8 @@ pub enum LoadMode {
     Rate(f64),
     /// Open loop, while a reader reads the named topic at full speed.
     RateBesideReader(f64, &'static str),
+    /// Open loop, beside another open loop with its own rate.
+    RateBesideLoad(f64, Load, f64),
     /// Open loop, while other clients connect and log in.
     RateDuringStorm(f64, Storm),
 }
@@ -89,16 +91,18 @@ impl NodeUnderTest {
     }
 
     fn produce_part(&self, name: &'static str, load: Load, press: LoadMode) -> Produce {
-        let until = if load.until == super::Until::Delivered { "delivered to a subscriber" } else { "acked" };
-        let size = format!(
-            "{} × {} B, {} partitions, until {until}",
-            load.records, load.record_bytes, load.partitions
-        );
+        let size = describe(&load);
         let about = match press {
             LoadMode::Window => format!("{size}; {} in flight", load.in_flight),
             LoadMode::Rate(rate) => format!("{size}; open loop at {rate} requests/s"),
             LoadMode::RateBesideReader(rate, topic) => {
                 format!("{size}; open loop at {rate} requests/s while a reader reads '{topic}' at full speed")
+            }
+            LoadMode::RateBesideLoad(rate, other, other_rate) => {
+                format!(
+                    "{size}; open loop at {rate} requests/s, beside {other_rate}/s of {}",
+                    describe(&other)
+                )
             }
             LoadMode::RateDuringStorm(rate, storm) => {
                 format!("{size}; open loop at {rate} requests/s during {storm}")
@@ -174,6 +178,17 @@ impl NodeUnderTest {
     }
 }
 
+/// A load's requests and clients, for the description of its part.
+fn describe(load: &Load) -> String {
+    let until = match (load.clients, load.until) {
+        (Clients::Subscribers(count), _) => format!("delivered to the last of {count} subscribers"),
+        (Clients::Producers(count), _) => format!("acked, from {count} connections"),
+        (Clients::One, super::Until::Delivered) => "delivered to a subscriber".to_owned(),
+        (Clients::One, super::Until::Acked) => "acked".to_owned(),
+    };
+    format!("{} × {} B, {} partitions, until {until}", load.records, load.record_bytes, load.partitions)
+}
+
 impl Produce {
     fn measure(&self, length: Duration) -> Result<Sample> {
         let began = Instant::now();
@@ -190,6 +205,9 @@ impl Produce {
                 None => self.open(rate, Some(storm), length),
             },
             LoadMode::RateBesideReader(rate, topic) => self.beside(rate, topic, length),
+            LoadMode::RateBesideLoad(rate, other, other_rate) => {
+                self.beside_load(rate, (other, other_rate), length)
+            }
         })?;
         let after = self.subject.node.counters()?;
         sample.server = after.used_since(before, began.elapsed());
@@ -217,6 +235,27 @@ impl Produce {
             let OpenLoopRun { mut sample, stalls, .. } = run?;
             sample.stalls = stalls.explained_by(&events);
             Ok(sample)
+        })
+    }
+
+    fn beside_load(&self, rate: f64, (other, other_rate): (Load, f64), length: Duration) -> Result<Sample> {
+        let (connected, is_connected) = std::sync::mpsc::channel();
+        let node = &self.subject.node;
+        thread::scope(|scope| {
+            let background = on_cpu(scope, self.subject.testbed.pins.client, move || {
+                let mut target = node.producer(&other)?;
+                drop(connected);
+                // It must outlast the measured load, which connects first.
+                let length = length + 2 * warm_up(length);
+                run_open(
+                    target.as_mut(),
+                    OpenLoop { rate: other_rate, warm_up: Duration::ZERO, length, slices: 1, stalls: 1 },
+                )
+            });
+            // The channel closes once the other load has connected or failed.
+            let _: std::result::Result<(), _> = is_connected.recv();
+            let sample = self.open(rate, None, length);
+            background.join().expect("a panic of the other load ends the run").and(sample)
         })
     }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::baseline::{FileSizes, Pins};
 use crate::drive::{SendOutcome, Target};
 use crate::measure::ServerCounters;
-use crate::subject::{IdleConnections, Reader, Until};
+use crate::subject::{Clients, IdleConnections, Reader, Until};
 use std::sync::atomic::AtomicU64;
 
 /// A fake node that acks everything at the next poll and counts the bytes.
@@ -101,6 +101,7 @@ const LOAD: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
+    clients: Clients::One,
 };
 const SHORT: Duration = Duration::from_millis(500);
 

@@ -5,7 +5,7 @@ use super::*;
 use crate::baseline::{FileSizes, Pins};
 use crate::drive::{SendOutcome, Target};
 use crate::measure::ServerCounters;
-use crate::subject::{IdleConnections, Reader, Until};
+use crate::subject::{Clients, IdleConnections, Reader, Until};
 use flumen_model::error::{Code, Error};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -107,6 +107,7 @@ fn data_is_stored_once_and_the_journal_turned_before_every_kill() {
         until: Until::Acked,
         keep_bytes: None,
         in_memory: false,
+        clients: Clients::One,
     };
     let stored = Stored { load, stored_bytes: STORED_BYTES };
     let mut part = Restart::new(&Arc::new(testbed), &nodes, "any", "restart", stored);

@@ -242,13 +242,13 @@ impl Pushes {
     }
 }
 
-fn unexpected_frame() -> Error {
+pub(super) fn unexpected_frame() -> Error {
     Error::new(Code::InvalidRequest, "the node sent an unexpected frame; this is a bug in the node")
 }
 
 /// Builds the batch that every request sends. It is built once, because the benchmark measures the node and
 /// not the producer.
-fn batch_of(load: &Load) -> Result<Bytes> {
+pub(super) fn batch_of(load: &Load) -> Result<Bytes> {
     let mut builder = BatchBuilder::new(ORDINARY_BATCH_BYTES_MAX, Compression::None)?;
     let now = flumen_io::system_time().0;
     let mut state = 0x2545_f491_4f6c_dd1du64;

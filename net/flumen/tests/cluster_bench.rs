@@ -80,3 +80,24 @@ fn an_ack_of_three_nodes_waits_for_two_disks_and_not_for_a_slow_third() {
     // The slow follower takes 20 ms longer for each write.
     assert!(p50_us("one_slow") < 2.0 * p50_us("all_well") + 10_000.0, "{printed}");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_feed_and_a_fleet_are_measured_beside_a_single_client() {
+    for (bench, count_flag, expected) in [
+        ("fan-out", "--subscribers", ["last_subscriber", "one_subscriber", "ack_beside_feed"]),
+        ("fleet", "--producers", ["fleet", "one_producer", "ack_beside_bulk"]),
+    ] {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let mut command = Command::new(FLUMEN);
+        command.args(["bench", bench, count_flag, "50", "--rate", "50", "--rounds", "1", "--seconds", "0.3"]);
+        let output =
+            command.args(["--journal-mib", "64", "--json", "--dir"]).arg(dir.path()).output().unwrap();
+        let printed = output_text(&output);
+        let document: serde_json::Value = serde_json::from_slice(&output.stdout).expect(&printed);
+        for name in expected {
+            let part = document["parts"].as_array().unwrap().iter().find(|part| part["name"] == name);
+            assert!(part.expect(&printed)["figures"]["n"].as_u64().unwrap() >= 10, "{name}: {printed}");
+        }
+    }
+}
