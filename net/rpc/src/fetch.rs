@@ -1,11 +1,13 @@
 //! A fetch from one shard. `watched_fetch.rs` combines those of several shards.
 
 use crate::codec::malformed;
-use crate::request::{Fetch, FetchPart, FetchedPart};
+use crate::request::{CompleteFetch, Fetch, FetchPart, FetchedPart};
 use crate::router::Router;
+use flumen_io::local::Notify;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::transactions::Isolation;
 use flumen_model::{NodeId, Result, ShardId};
+use std::rc::Rc;
 use std::time::Duration;
 
 /// The delay of a fetch that repeats one that just failed. Some clients never back off by themselves.
@@ -56,7 +58,33 @@ impl<B: IoBackend> Router<B> {
         self.call(shard, self.request(bounds, parts)).await.unwrap_or_else(|error| vec![Err(error); count])
     }
 
-    fn request(&self, bounds: FetchBounds, parts: Vec<FetchPart>) -> Fetch {
+    /// Sends a fetch to each of several shards, and completes them all as soon as one has responded. Returns
+    /// the results of all their partitions, in order.
+    pub(crate) async fn fetch_until_first(
+        &self,
+        requests: Vec<(ShardId, Fetch)>,
+    ) -> Vec<Result<FetchedPart>> {
+        let responded = Rc::new(Notify::new());
+        let calls = Vec::from_iter(requests.into_iter().map(|(shard, request)| {
+            let (fetch_id, count) = (request.fetch_id, request.parts.len());
+            let (response, responded) = (self.call(shard, request), responded.clone());
+            let task = self.backend().spawn(async move {
+                let results = response.await.unwrap_or_else(|error| vec![Err(error); count]);
+                responded.notify_one();
+                results
+            });
+            (shard, fetch_id, task)
+        }));
+        responded.notified().await;
+        calls.iter().for_each(|(shard, fetch_id, _)| drop(self.call(*shard, CompleteFetch(*fetch_id))));
+        let mut results = Vec::new();
+        for (.., task) in calls {
+            results.extend(task.await);
+        }
+        results
+    }
+
+    pub(crate) fn request(&self, bounds: FetchBounds, parts: Vec<FetchPart>) -> Fetch {
         let FetchBounds { bytes_max, bytes_min, wait, was_refused, isolation } = bounds;
         Fetch {
             fetch_id: self.next_fetch_id(),

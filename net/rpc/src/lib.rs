@@ -29,6 +29,7 @@ mod request;
 mod router;
 mod security;
 mod share;
+mod shared_fetch;
 pub mod tiering;
 pub mod transactions;
 mod watched_fetch;

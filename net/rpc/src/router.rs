@@ -11,6 +11,7 @@ use crate::leaders::{Leaders, UpdateSource};
 use crate::relay::Relays;
 use crate::remote::RemoteCalls;
 use crate::request::{AnyRequest, AnyResponse, Request};
+use crate::shared_fetch::SharedFetches;
 use crate::watched_fetch::Changes;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::oneshot::{Receiver, Sender, oneshot};
@@ -79,6 +80,7 @@ pub struct Router<B: IoBackend> {
     pub(crate) remote: OnceCell<RemoteCalls>,
     /// This core's fetches that span several shards, by number.
     pub(crate) watched_fetches: RefCell<BTreeMap<u64, Rc<Changes>>>,
+    pub(crate) shared_fetches: SharedFetches,
     fetches: Cell<u64>,
     validation: Validation,
     closed: Cell<bool>,
@@ -104,6 +106,7 @@ impl<B: IoBackend> Router<B> {
             pending: RefCell::default(),
             remote: OnceCell::new(),
             watched_fetches: RefCell::default(),
+            shared_fetches: SharedFetches::default(),
             fetches: Cell::new(0),
             validation: Validation::default(),
             closed: Cell::new(false),

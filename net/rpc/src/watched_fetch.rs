@@ -16,6 +16,10 @@ use std::time::Duration;
 
 /// A fetch of so few partitions on one shard waits there, which saves two messages between cores.
 const DIRECT_PARTITIONS_MAX: usize = 3;
+/// A fetch that waits for `bytes_min` reads its changed partitions again this often, and once more for each
+/// so many partitions. From then on it is cheaper to wait on the shards, although that reads all partitions.
+const REREADS_MIN: usize = 4;
+const PARTITIONS_PER_REREAD: usize = 16;
 
 /// The changes that shards have reported to one [`WatchedFetches`].
 #[derive(Default)]
@@ -29,6 +33,20 @@ impl Changes {
     pub(crate) fn add(&self, partitions: Vec<RaftGroupId>) {
         self.partitions.borrow_mut().extend(partitions);
         self.wake.notify_all();
+    }
+
+    pub(crate) fn wake(&self) {
+        self.wake.notify_all();
+    }
+
+    pub(crate) async fn woken(&self) {
+        if !self.is_closing() {
+            self.wake.notified().await;
+        }
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.is_closing.get()
     }
 
     /// Ends the wait, because the node shuts down.
@@ -47,7 +65,9 @@ struct Watched {
     part: FetchPart,
     /// The high watermark of the last read; `None` after an error or a change.
     end: Option<Offset>,
+    /// The ends that the client has last received.
     last_stable: Offset,
+    high_watermark: Offset,
     is_ready: bool,
     /// The last request that has read it, and the index of that result.
     result: (u64, usize),
@@ -137,6 +157,7 @@ impl<B: IoBackend> WatchedFetches<B> {
             part,
             end: None,
             last_stable: Offset(0),
+            high_watermark: Offset(0),
             is_ready: false,
             result: (0, 0),
         };
@@ -179,7 +200,14 @@ impl<B: IoBackend> WatchedFetches<B> {
             self.partitions.values_mut().for_each(|one| one.mark_ready(&mut self.ready));
         }
         let unread = self.take_unread(reads_all, &rank, &reads);
-        if is_direct {
+        if let [(shard, _, raft_group)] = unread[..]
+            && count == 1
+        {
+            let one = &self.partitions[&raft_group];
+            let (place, seen) = ((self.shards[shard].id, one.part), [one.last_stable, one.high_watermark]);
+            let result = self.router.fetch_shared(place, bounds, &self.changes, seen).await;
+            self.record(&unread, [result], false, &mut reads);
+        } else if is_direct {
             let results =
                 self.router.fetch_from(self.shards[unread[0].0].id, bounds, self.parts(&unread)).await;
             self.record(&unread, results, false, &mut reads);
@@ -202,23 +230,62 @@ impl<B: IoBackend> WatchedFetches<B> {
     ) {
         let began = self.router.backend().now();
         let mut wait = bounds.wait;
+        let mut rereads_left = REREADS_MIN + self.partitions.len() / PARTITIONS_PER_REREAD;
         loop {
             if !unread.is_empty() {
                 let results = self.read(bounds, &unread).await;
-                wait = results.iter().fold(wait, |wait, result| match result {
-                    Ok(part) if !part.is_truncated => wait,
-                    Err(_) if bounds.was_refused => wait.min(REFUSED_WAIT),
-                    _ => Duration::ZERO,
-                });
+                wait = wait_after(wait, bounds, &results);
                 self.record(&unread, results, true, reads);
             }
             let left = fetch_deadline(began, wait).since(self.router.backend().now());
-            let is_enough = self.shards.iter().map(|shard| shard.bytes).sum::<usize>() >= bounds.bytes_min;
-            if is_enough || left.is_zero() || !self.wait_for_change(left).await {
+            if self.bytes() >= bounds.bytes_min || left.is_zero() {
                 return;
             }
+            if self.bytes() > 0 && rereads_left == 0 {
+                return Box::pin(self.gather(FetchBounds { wait: left, ..bounds }, rank, reads)).await;
+            }
+            if !self.wait_for_change(left).await {
+                return;
+            }
+            rereads_left = rereads_left.saturating_sub(1);
             unread = self.take_unread(false, rank, reads);
         }
+    }
+
+    /// Waits for `bytes_min` on the shards, which count the appended bytes without reading them. Each waits
+    /// for an equal part of the missing bytes, so the fetch cannot have enough before one of them responds.
+    async fn gather(&mut self, bounds: FetchBounds, rank: &impl Fn(usize) -> u64, reads: &mut Reads) {
+        let router = self.router.clone();
+        let began = router.backend().now();
+        let mut wait = bounds.wait;
+        let count = self.shards().count();
+        while self.bytes() < bounds.bytes_min && !self.changes.is_closing() {
+            let left = began.plus(wait).since(router.backend().now());
+            let missing = (bounds.bytes_min - self.bytes()).div_ceil(count);
+            let found = Vec::from_iter(self.shards.iter().map(|shard| shard.bytes));
+            self.partitions.values_mut().for_each(|one| one.mark_ready(&mut self.ready));
+            let unread = self.take_unread(true, rank, reads);
+            let requests = unread.chunk_by(|one, next| one.0 == next.0).map(|unread| {
+                let shard = unread[0].0;
+                // A shard must return what it has returned before, and may fill the space that is left.
+                let space = bounds.bytes_max.saturating_sub(found.iter().sum());
+                let bytes_max = found[shard] + space;
+                let bounds =
+                    FetchBounds { bytes_max, bytes_min: found[shard] + missing, wait: left, ..bounds };
+                (self.shards[shard].id, router.request(bounds, self.parts(unread)))
+            });
+            let results = router.fetch_until_first(requests.collect()).await;
+            wait = wait_after(wait, bounds, &results);
+            self.record(&unread, results, false, reads);
+            if began.plus(wait) <= router.backend().now() {
+                return;
+            }
+        }
+    }
+
+    /// The size of the records that the current request has found.
+    fn bytes(&self) -> usize {
+        self.shards.iter().map(|shard| shard.bytes).sum()
     }
 
     async fn wait_for_change(&self, limit: Duration) -> bool {
@@ -297,14 +364,16 @@ impl<B: IoBackend> WatchedFetches<B> {
     fn record(
         &mut self,
         unread: &[Unread],
-        results: Vec<Result<FetchedPart>>,
+        results: impl IntoIterator<Item = Result<FetchedPart>>,
         is_watched: bool,
         reads: &mut Reads,
     ) {
         for ((shard, _, raft_group), result) in unread.iter().zip(results) {
             let one = self.partitions.get_mut(raft_group).expect("no partition leaves the table");
             one.end = result.as_ref().ok().filter(|_| is_watched).map(|part| part.high_watermark);
-            one.last_stable = result.as_ref().map_or(one.last_stable, |part| part.last_stable);
+            if let Ok(part) = &result {
+                (one.last_stable, one.high_watermark) = (part.last_stable, part.high_watermark);
+            }
             self.shards[*shard].bytes += bytes_of(&result);
             if one.result.0 == self.requests {
                 reads[one.result.1].result = result;
@@ -332,6 +401,15 @@ impl<B: IoBackend> Drop for WatchedFetches<B> {
 fn shares(bytes_max: usize, shards: usize, lagging: usize) -> [usize; 2] {
     let other = bytes_max / shards.max(1) / if lagging > 0 { 2 } else { 1 };
     [other, (bytes_max - other * (shards - lagging)) / lagging.max(1)]
+}
+
+/// The total wait of a fetch after these results. An error or a partition with more records ends it.
+fn wait_after(wait: Duration, bounds: FetchBounds, results: &[Result<FetchedPart>]) -> Duration {
+    results.iter().fold(wait, |wait, result| match result {
+        Ok(part) if !part.is_truncated => wait,
+        Err(_) if bounds.was_refused => wait.min(REFUSED_WAIT),
+        _ => Duration::ZERO,
+    })
 }
 
 fn bytes_of(result: &Result<FetchedPart>) -> usize {
