@@ -20,6 +20,9 @@ pub(crate) struct Budgets {
     pub(crate) metadata: Rc<Budget>,
     /// Responses that clients have not read yet.
     pub(crate) unsent: Rc<Budget>,
+    /// The part of large fetch responses above a connection's own limit, from before the read. It is half of
+    /// `unsent`, so that stalled large responses do not shrink the small ones.
+    pub(crate) large_fetches: Rc<Budget>,
     /// Fetch sessions and share sessions.
     pub(crate) sessions: Rc<Budget>,
     /// Partitions that are watched between fetches.
@@ -35,6 +38,7 @@ impl Budgets {
             requests: Budget::new(in_flight / 4),
             metadata: Budget::new(in_flight / 4),
             unsent: Budget::new(in_flight.saturating_mul(2)),
+            large_fetches: Budget::new(in_flight),
             sessions: Budget::new(KAFKA_SESSION_BYTES_MAX),
             watches: Budget::new(KAFKA_SESSION_BYTES_MAX),
         }
@@ -88,6 +92,13 @@ impl Budget {
         Reservation { budget: self.clone(), bytes }
     }
 
+    /// Reserves as much of `bytes` as fits, without waiting.
+    pub(crate) fn reserve_up_to(self: &Rc<Self>, bytes: usize) -> Reservation {
+        let mut reservation = self.empty_reservation();
+        reservation.set(bytes.min(self.bytes_max.saturating_sub(self.reserved.get())));
+        reservation
+    }
+
     pub(crate) fn is_contended(&self) -> bool {
         self.is_contended.get()
     }
@@ -103,6 +114,10 @@ impl Budget {
 }
 
 impl Reservation {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Grows or shrinks the reservation to `bytes`. Returns false, and changes nothing, if that exceeds the
     /// budget.
     pub(crate) fn resize(&mut self, bytes: usize) -> bool {

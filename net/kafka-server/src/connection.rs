@@ -5,6 +5,7 @@
 use crate::affinity::CoreAffinity;
 use crate::budget::{Budget, Reservation};
 use crate::context::RequestContext;
+use crate::failover::ClientProfile;
 use crate::fetch_session::FetchSession;
 use crate::framing::Response;
 use crate::server::Server;
@@ -30,6 +31,7 @@ pub struct ClientState {
     client_id: String,
     migrations: u32,
     traffic: Option<Box<ClientTraffic>>,
+    profile: Option<ClientProfile>,
     session: Option<Box<FetchSession>>,
     share_sessions: ShareSessions,
 }
@@ -44,6 +46,7 @@ impl ClientState {
             client_id: String::new(),
             migrations: 0,
             traffic: None,
+            profile: None,
             session: None,
             share_sessions: ShareSessions::default(),
         }
@@ -60,6 +63,8 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) writing_bytes: Cell<usize>,
     /// A request is being handled, so the client's silence is not idleness.
     pub(crate) is_handling: Cell<bool>,
+    /// The connection is about to close, and discards further requests.
+    pub(crate) is_draining: Cell<bool>,
     /// When memory was reserved for the large request that is arriving.
     pub(crate) receiving_since: Cell<Option<Mono>>,
     /// The start of the pending read for that request, and the budget that holds its memory.
@@ -77,6 +82,7 @@ impl<B: IoBackend> Connection<B> {
             client_id,
             migrations,
             traffic,
+            profile,
             session,
             share_sessions,
         } = state;
@@ -88,6 +94,7 @@ impl<B: IoBackend> Connection<B> {
             unsent: RefCell::new(server.budgets().unsent.empty_reservation()),
             writing_bytes: Cell::new(0),
             is_handling: Cell::new(false),
+            is_draining: Cell::new(false),
             receiving_since: Cell::new(None),
             pending_read: RefCell::default(),
             opened: server.backend().now(),
@@ -96,6 +103,7 @@ impl<B: IoBackend> Connection<B> {
                 share: RefCell::new(share_sessions),
                 share_memory: RefCell::new(share_session_memory),
                 fetch_routes: Cell::new(None),
+                fetch_size: Default::default(),
                 last_fetch_failed: Cell::new(false),
             },
             context: RequestContext {
@@ -112,7 +120,9 @@ impl<B: IoBackend> Connection<B> {
                 traffic: traffic
                     .map_or_else(|| ClientTraffic::new(server.backend().now()), |traffic| *traffic),
                 affinity: RefCell::new(CoreAffinity::after_migrations(migrations)),
+                profile: profile.unwrap_or_else(|| ClientProfile::new(server.backend().now())),
                 throttle: Throttle::default(),
+                leader_hints: Default::default(),
                 server,
             },
             transport,
@@ -127,6 +137,7 @@ impl<B: IoBackend> Connection<B> {
             software: self.context.software.take(),
             client_id: self.context.client_id.take(),
             traffic: Some(Box::new(self.context.traffic.clone())),
+            profile: Some(self.context.profile.clone()),
             migrations: self.context.affinity.borrow().migrations() + 1,
             session: self
                 .sessions
@@ -164,7 +175,7 @@ impl<B: IoBackend> Connection<B> {
         self.unsent.borrow_mut().set(self.unsent_bytes());
     }
 
-    fn unsent_bytes(&self) -> usize {
+    pub(crate) fn unsent_bytes(&self) -> usize {
         self.transport.responses().held_bytes() + self.writing_bytes.get()
     }
 

@@ -2,6 +2,8 @@
 
 use crate::affinity::CoreAffinity;
 use crate::brokers::Brokers;
+use crate::failover::ClientProfile;
+use crate::leader_hints::HintLimit;
 use crate::server::Server;
 use crate::setup::Setup;
 use crate::throttle::Throttle;
@@ -29,7 +31,9 @@ pub(crate) struct RequestContext<B: IoBackend> {
     pub(crate) client_id: RefCell<String>,
     pub(crate) traffic: ClientTraffic,
     pub(crate) affinity: RefCell<CoreAffinity>,
+    pub(crate) profile: ClientProfile,
     pub(crate) throttle: Throttle,
+    pub(crate) leader_hints: HintLimit,
     pub(crate) server: Rc<Server<B>>,
 }
 

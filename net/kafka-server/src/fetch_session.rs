@@ -105,6 +105,11 @@ impl FetchSession {
         heads_bytes(self.topics.len(), self.name_bytes, self.partitions.len())
     }
 
+    /// The sum of the partitions' size limits.
+    pub(crate) fn requested_bytes(&self) -> usize {
+        self.partitions.iter().map(|(_, one)| usize::try_from(one.requested.bytes_max).unwrap_or(0)).sum()
+    }
+
     #[inline]
     pub(crate) fn partition(&self, key: usize) -> &SessionPartition {
         &self.partitions[key]

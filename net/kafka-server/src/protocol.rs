@@ -169,6 +169,9 @@ impl<B: IoBackend> Protocol for Connection<B> {
         let now = self.backend().now();
         self.writing_bytes.set(0);
         self.update_unsent();
+        if self.unsent_bytes() == 0 {
+            self.sessions.fetch_size.on_drained();
+        }
         self.transport.mark_active(now);
         if let Some(bytes) = written {
             self.context.metrics().sent(bytes);
@@ -206,7 +209,11 @@ impl<B: IoBackend> Protocol for Connection<B> {
     }
 
     fn preferred_core(&self) -> Option<usize> {
-        self.context.affinity.borrow().preferred_core(self.context.router().core())
+        self.context
+            .affinity
+            .borrow()
+            .preferred_core(self.context.router().core())
+            .filter(|_| !self.is_draining.get())
     }
 
     fn take_state(&self) -> Option<ClientState> {
@@ -219,6 +226,9 @@ impl<B: IoBackend> Connection<B> {
     /// response.
     async fn handle_request(self: &Rc<Self>, mut frame: BytesMut, state: &mut ReadState) -> Result<()> {
         let reservation = state.reservation.take();
+        if self.is_draining.get() {
+            return Ok(());
+        }
         // Logins are boxed to keep their state out of every connection's task.
         if state.expects_bare_message {
             state.expects_bare_message = Box::pin(self.bare_sasl_message(&frame)).await?;
@@ -254,6 +264,11 @@ impl<B: IoBackend> Connection<B> {
         }
         if header.api == Api::Produce {
             return self.produce(header, frame, reservation).await;
+        }
+        self.context.profile.record_request(header.api);
+        if header.api == Api::Fetch && self.context.ends_at_fetch() {
+            self.close();
+            return Ok(());
         }
         // JoinGroup releases its reservation early, because the members of a large group wait for each other.
         // The coordinator limits the memory that it keeps for them.

@@ -3,6 +3,8 @@
 use crate::acceptor::Arrival;
 use crate::budget::{Budgets, Reservation};
 use crate::connection::{ClientState, Connection};
+use crate::consumer_counts::ConsumerCounts;
+use crate::failover::Outage;
 use crate::fetch_session::FetchSession;
 use crate::handlers::ProduceState;
 use crate::spares::Spares;
@@ -13,7 +15,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_kafka::fetch::FetchTopic;
 use flumen_rpc::Router;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,10 +32,12 @@ pub struct Server<B: IoBackend> {
     send: Box<dyn Fn(usize, Arrival<B::Parts>)>,
     budgets: Budgets,
     pub(crate) quota_buckets: Arc<QuotaBuckets>,
+    pub(crate) consumers: ConsumerCounts,
     pub(crate) spare_produces: Spares<ProduceState>,
     pub(crate) spare_fetches: Spares<Vec<FetchTopic>>,
     last_session_id: Cell<i32>,
-    connections: Connections<Connection<B>>,
+    pub(crate) connections: Connections<Connection<B>>,
+    pub(crate) outage: RefCell<Outage>,
 }
 
 impl<B: IoBackend> Server<B> {
@@ -43,6 +47,7 @@ impl<B: IoBackend> Server<B> {
         router: Rc<Router<B>>,
         shard: Rc<Shard<B>>,
         quota_buckets: Arc<QuotaBuckets>,
+        consumers: ConsumerCounts,
         send: impl Fn(usize, Arrival<B::Parts>) + 'static,
     ) -> Rc<Server<B>> {
         let budgets = Budgets::new(shard.limits());
@@ -52,10 +57,12 @@ impl<B: IoBackend> Server<B> {
             send: Box::new(send),
             budgets,
             quota_buckets,
+            consumers,
             spare_produces: Spares::default(),
             spare_fetches: Spares::default(),
             last_session_id: Cell::new(0),
             connections: Connections::default(),
+            outage: RefCell::default(),
         })
     }
 

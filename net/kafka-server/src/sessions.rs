@@ -2,6 +2,7 @@
 
 use crate::budget::Reservation;
 use crate::fetch_session::FetchSession;
+use crate::fetch_size::FetchSize;
 use crate::handlers::FetchRoutes;
 use crate::share_session::ShareSessions;
 use flumen_io::IoBackend;
@@ -14,6 +15,7 @@ pub(crate) struct Sessions<B: IoBackend> {
     pub(crate) share_memory: RefCell<Reservation>,
     /// They do not migrate with the connection.
     pub(crate) fetch_routes: Cell<Option<Box<FetchRoutes<B>>>>,
+    pub(crate) fetch_size: FetchSize,
     /// The last fetch returned only errors.
     pub(crate) last_fetch_failed: Cell<bool>,
 }

@@ -88,10 +88,15 @@ impl<B: IoBackend> RequestContext<B> {
 
     /// The size limit of a fetch response for which the client has requested `bytes_max`.
     pub(crate) fn fetch_bytes_max(&self, bytes_max: i32) -> usize {
+        self.large_fetch_bytes_max(bytes_max).min(self.shard().limits().reply_bytes_per_connection_max)
+    }
+
+    /// The same for a response whose memory is reserved.
+    pub(crate) fn large_fetch_bytes_max(&self, bytes_max: i32) -> usize {
         let of_quota =
             self.access.quota_rate(QuotaKind::Fetch).map(|rate| rate.div_ceil(RESPONSES_PER_SECOND));
         let of_quota = of_quota.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
-        let of_node = self.shard().limits().reply_bytes_per_connection_max;
+        let of_node = self.shard().limits().fetch_bytes_max;
         usize::try_from(bytes_max).unwrap_or(0).min(of_node).min(of_quota)
     }
 }

@@ -24,6 +24,7 @@ use flumen_engine::controller::MetadataUpdate;
 use flumen_io::local::{LocalQueue, timeout};
 use flumen_io::{IoBackend, Listener, Machine};
 use flumen_kafka_server::ClientAddresses;
+use flumen_kafka_server::ConsumerCounts;
 use flumen_log::DeviceLoad;
 use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, Result, ShardId};
@@ -58,6 +59,7 @@ pub(crate) struct NodeContext {
     /// Plaintext peers are refused.
     pub(crate) is_peer_tls_required: Arc<AtomicBool>,
     pub(crate) quota_buckets: Arc<QuotaBuckets>,
+    pub(crate) kafka_consumers: ConsumerCounts,
     pub(crate) cleaner_slots: CleanerSlots,
     /// One for each data directory.
     pub(crate) devices: Vec<Arc<DeviceLoad>>,
@@ -99,6 +101,7 @@ pub fn mains<M: Machine>(
         recovered: Arc::default(),
         is_peer_tls_required: Arc::default(),
         quota_buckets: Arc::default(),
+        kafka_consumers: ConsumerCounts::new(cores),
         cleaner_slots: CleanerSlots::default(),
     };
     let mains = create_channels(machine, cores).into_iter().map(|ends| -> Main<M::Backend> {

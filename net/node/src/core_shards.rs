@@ -147,7 +147,10 @@ impl<B: IoBackend> CoreShards<B> {
             CoreMessage::Members(members, finalized) => {
                 self.peers.iter().for_each(|peers| peers.set_members(&members, finalized));
             }
-            CoreMessage::Liveness(update) => update.apply(&self.shards()),
+            CoreMessage::Liveness(update) => {
+                update.apply(&self.shards());
+                self.kafka.iter().for_each(|kafka| kafka.on_liveness(&update));
+            }
             CoreMessage::ServePeer(handoff) => {
                 if let Some(peers) = &self.peers {
                     peers.serve(handoff);

@@ -51,6 +51,17 @@ pub(crate) enum LivenessUpdate {
 }
 
 impl LivenessUpdate {
+    /// The last heartbeat of each node that has sent one and not exited; `None` for another kind of update.
+    pub(crate) fn heard(&self) -> Option<impl Iterator<Item = (NodeId, Mono)>> {
+        let LivenessUpdate::Alive { nodes, .. } = self else { return None };
+        Some(
+            nodes
+                .iter()
+                .filter(|one| one.contact.echoed_at.is_some())
+                .map(|one| (one.node, one.contact.heard_at)),
+        )
+    }
+
     /// Informs all shards of one core.
     pub(crate) fn apply<B: IoBackend>(&self, shards: &[Rc<Shard<B>>]) {
         match self {

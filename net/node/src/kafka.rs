@@ -4,6 +4,7 @@
 use crate::assembly::NodeContext;
 use crate::cluster::cluster_id;
 use crate::core_message::{Channels, CoreMessage};
+use crate::heartbeats::LivenessUpdate;
 use crate::ports;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
@@ -38,7 +39,13 @@ impl<B: IoBackend> KafkaFrontend<B> {
         let backend = shard.backend();
         let channels = channels.clone();
         let migrate = move |core, arrival| channels.send(core, CoreMessage::ServeKafka(arrival));
-        let server = Server::new(router.clone(), shard.clone(), context.quota_buckets.clone(), migrate);
+        let server = Server::new(
+            router.clone(),
+            shard.clone(),
+            context.quota_buckets.clone(),
+            context.kafka_consumers.clone(),
+            migrate,
+        );
         let incoming = LocalQueue::bounded(ARRIVALS_MAX);
         drop(backend.spawn(server.clone().run(incoming.clone())));
         drop(backend.spawn(server.clone().run_sweeper()));
@@ -48,6 +55,13 @@ impl<B: IoBackend> KafkaFrontend<B> {
     /// Queues a connection for this core, or drops it if the queue is full.
     pub(crate) fn serve(&self, arrival: Arrival<B::Parts>) {
         drop(self.incoming.try_push(arrival));
+    }
+
+    /// Lets the server notice a node whose machine has died.
+    pub(crate) fn on_liveness(&self, update: &LivenessUpdate) {
+        if let Some(heard) = update.heard() {
+            self.server.on_heartbeats(heard);
+        }
     }
 
     /// Closes all connections.

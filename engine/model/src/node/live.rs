@@ -42,6 +42,43 @@ pub struct StoredSettings {
     pub metadata_voters: usize,
     /// Kafka consumers fetch from a replica in their rack (KIP-392).
     pub follower_fetch: bool,
+    /// The Kafka clients whose connections the nodes close after another node's machine has died.
+    pub client_failover: ClientFailover,
+}
+
+/// The values of `client_failover`. Each includes the ones before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClientFailover {
+    /// None.
+    Off,
+    /// Those that are known to lose, repeat and reorder nothing.
+    #[default]
+    Safe,
+    /// All consumers, and all producers with acks.
+    All,
+    /// Java producers are also asked to rebootstrap (KIP-1102).
+    Rebootstrap,
+}
+
+impl ClientFailover {
+    const NAMES: [&str; 4] = ["off", "safe", "all", "rebootstrap"];
+}
+
+impl std::fmt::Display for ClientFailover {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(Self::NAMES[*self as usize])
+    }
+}
+
+impl std::str::FromStr for ClientFailover {
+    type Err = ();
+
+    fn from_str(name: &str) -> std::result::Result<ClientFailover, ()> {
+        [Self::Off, Self::Safe, Self::All, Self::Rebootstrap]
+            .into_iter()
+            .find(|mode| mode.to_string() == name)
+            .ok_or(())
+    }
 }
 
 impl NodeSettings {
@@ -77,6 +114,8 @@ pub enum LiveType {
     Racks,
     /// Addresses, each with a count.
     AddressLimits,
+    /// One of these words.
+    Choice(&'static [&'static str]),
     /// 3 or 5.
     Voters,
     /// Bytes.
@@ -129,7 +168,7 @@ macro_rules! live {
 const RATE: LiveType = LiveType::Size(1 << 20);
 
 /// All live settings.
-pub static LIVE_SETTINGS: [LiveSetting; 22] = [
+pub static LIVE_SETTINGS: [LiveSetting; 23] = [
     live!(LOG_LEVEL, LiveType::Level, log_level),
     live!("auto_balance", LiveType::Switch, limits.auto_balance),
     LiveSetting {
@@ -158,6 +197,8 @@ pub static LIVE_SETTINGS: [LiveSetting; 22] = [
         .stored(LiveScope::Cluster, Feature::LeaderPlacement),
     live!(METADATA_VOTERS, LiveType::Voters, stored.metadata_voters)
         .stored(LiveScope::Cluster, Feature::FiveReplicas),
+    live!("client_failover", LiveType::Choice(&ClientFailover::NAMES), stored.client_failover)
+        .stored(LiveScope::Cluster, Feature::TermIds),
     live!(MAINTENANCE, LiveType::Switch, stored.maintenance)
         .stored(LiveScope::Node, Feature::LeaderPlacement),
 ];
@@ -228,6 +269,9 @@ impl LiveSetting {
             LiveType::Voters => {
                 matches!(text, "3" | "5").then(|| text.to_owned()).ok_or_else(|| "3 or 5".into())
             }
+            LiveType::Choice(names) => Some(text.to_lowercase())
+                .filter(|name| names.contains(&&**name))
+                .ok_or_else(|| format!("one of {}", names.join(", "))),
             LiveType::Racks => racks::parse(text),
             LiveType::Size(min) => number(units::bytes(text), min, 1 << 50, " bytes, such as 64MiB"),
             LiveType::Millis(min) => number(units::millis(text), min, u32::MAX.into(), " ms, such as 30s"),
@@ -281,6 +325,8 @@ mod tests {
             ("limits.compaction_bytes_per_second", "0", Some("0")),
             ("limits.catch_up_bytes_per_second", "0", None),
             ("max.connections", "-1", None),
+            ("client_failover", "ALL", Some("all")),
+            ("client_failover", "true", None),
             ("limits.idle_ms_max", "1ms", None),
             ("transaction.max.timeout.ms", "100d", None),
         ] {

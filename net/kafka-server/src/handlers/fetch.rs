@@ -28,8 +28,6 @@ use std::time::Duration;
 
 /// The upper bound on a fetch's wait time.
 pub(super) const WAIT_MS_MAX: i32 = 60_000;
-/// The response size limit while the core holds too many responses that clients have not read.
-const CONGESTED_BYTES_MAX: usize = 64 * 1024;
 
 /// The partitions that a request has read or refused.
 type Responses = SmallVec<[PartitionResponse; 1]>;
@@ -59,14 +57,17 @@ pub(crate) async fn fetch<B: IoBackend>(
         FetchReply::new(header, codes::NONE, session.id(), 0, throttle_ms).finish(&[])
     } else {
         let mut fetched = Responses::new();
-        read(context, &request, sessions.last_fetch_failed.get(), &mut session, &mut routes, &mut fetched)
+        let limit = sessions.fetch_size.reserve(context, &session, request.bytes_max);
+        let was_refused = sessions.last_fetch_failed.get();
+        read(context, &request, was_refused, limit.bytes_max, &mut session, &mut routes, &mut fetched)
             .await?;
         let bytes = fetched.iter().map(PartitionResponse::bytes).sum();
+        sessions.fetch_size.record(context, limit, bytes);
         sessions.last_fetch_failed.set(bytes == 0 && fetched.iter().any(|part| part.error != codes::NONE));
         if !request.rack.is_empty() {
             redirect_to_leaders(context, &request.rack, &session, &mut fetched);
         }
-        context.record_owners(routes.watched.shards(), bytes);
+        routes.record_owners(context, bytes);
         session.record_response(&mut fetched);
         let leaders: Vec<CurrentLeader> = fetched.iter().filter_map(|part| part.leader).collect();
         let reply =
@@ -111,13 +112,14 @@ async fn read<B: IoBackend>(
     context: &RequestContext<B>,
     request: &FetchRequest,
     was_refused: bool,
+    bytes_max: usize,
     session: &mut FetchSession,
     routes: &mut FetchRoutes<B>,
     fetched: &mut Responses,
 ) -> Result<()> {
     let rights = context.access.version();
     routes.update(context, session, &request.rack, fetched);
-    let bounds = bounds(context, request, was_refused, session, fetched);
+    let bounds = bounds(request, was_refused, bytes_max, session, fetched);
     if routes.watched.shards().next().is_some() {
         let brokers = OnceCell::new();
         for read in routes.watched.fetch(bounds, |key| session.partition(key).rank).await {
@@ -146,10 +148,10 @@ async fn read<B: IoBackend>(
     Ok(())
 }
 
-fn bounds<B: IoBackend>(
-    context: &RequestContext<B>,
+fn bounds(
     request: &FetchRequest,
     was_refused: bool,
+    bytes_max: usize,
     session: &FetchSession,
     refused: &[PartitionResponse],
 ) -> FetchBounds {
@@ -157,10 +159,6 @@ fn bounds<B: IoBackend>(
     // that the client can correct it at once.
     let client_errors = [Code::OffsetOutOfRange.kafka(), codes::NOT_LEADER_OR_FOLLOWER];
     let is_urgent = !was_refused && refused.iter().any(|part| client_errors.contains(&part.error));
-    let mut bytes_max = context.fetch_bytes_max(request.bytes_max);
-    if context.server.budgets().unsent.is_exceeded() {
-        bytes_max = bytes_max.min(CONGESTED_BYTES_MAX);
-    }
     // Some clients apply their size limit to the whole response, headers included. Round the header size
     // up to a coarse step: each request names slightly different partitions, and data that was read ahead
     // for one limit is read again for a smaller one.

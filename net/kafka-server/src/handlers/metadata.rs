@@ -27,6 +27,8 @@ use flumen_rpc::CreateTopic;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// The error that makes a client close its connections and start from its bootstrap addresses (KIP-1102).
+const REBOOTSTRAP_REQUIRED: i16 = 129;
 /// The handler yields after this many partitions.
 const PARTITIONS_AT_ONCE: usize = 500;
 /// The memory of one topic or partition in a response before it is encoded.
@@ -62,6 +64,7 @@ pub(super) async fn metadata<B: IoBackend>(
     let _memory = context.server.budgets().metadata.reserve(bytes).await;
     // Use one snapshot of the brokers, so that every leader in the response is also in its broker list.
     let known = context.brokers();
+    let error = if context.on_metadata(version) { REBOOTSTRAP_REQUIRED } else { codes::NONE };
     let mut topics = Vec::with_capacity(found.len());
     let mut partitions = 0;
     for topic in found {
@@ -91,6 +94,7 @@ pub(super) async fn metadata<B: IoBackend>(
         .with_brokers(brokers.collect())
         .with_cluster_id(Some(text(context.setup.cluster.as_str())))
         .with_controller_id(known.admin_broker())
+        .with_error_code(error)
         .with_topics(topics)
         .with_cluster_authorized_operations(operations)
 }

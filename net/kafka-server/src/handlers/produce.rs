@@ -74,6 +74,9 @@ impl<B: IoBackend> Connection<B> {
         let mut request = ProduceRequest::read_over(header, body, state.topics)?;
         let transaction = transactional::transaction_of(&self.context, &mut request);
         let acks = acks_of(request.acks);
+        if request.acks == 0 {
+            self.context.profile.record_unacknowledged();
+        }
         state.topics = request.topics;
         let throttle_ms = self.context.charge(QuotaKind::Produce, bytes);
         let rights = self.context.access.version();
@@ -188,6 +191,7 @@ async fn prepare<B: IoBackend>(
     records: &mut [u8],
 ) -> std::result::Result<(), ProducePartitionResult> {
     let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
+    context.profile.record_batch(batch.producer_id().is_some() && !batch.is_transactional());
     if batch.compression() == Compression::Zstd && version < ZSTD_FROM {
         let message = format!(
             "zstd requires Produce version {ZSTD_FROM} or later; use a newer client or another codec"

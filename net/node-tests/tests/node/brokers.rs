@@ -4,6 +4,7 @@ mod admin;
 mod appends;
 mod bounds;
 mod cut_off;
+mod dead_machine;
 mod failover;
 mod fixture;
 mod lease;

@@ -1,9 +1,11 @@
 //! Tests of fetches over partitions on several shards: one size limit, one wait, and fairness between
 //! partitions.
 
+mod catching_up;
 mod client;
 mod errors;
 mod fairness;
+mod fan_out;
 mod limits;
 mod pushes;
 mod shards;

@@ -26,7 +26,9 @@ pub(super) fn live_settings<B: IoBackend>(
     let built_in = NodeSettings::of(Limits::production());
     let describe = |setting: &LiveSetting| {
         let setting_type = match setting.value_type {
-            LiveType::AddressLimits | LiveType::Level | LiveType::Racks => SettingType::String,
+            LiveType::AddressLimits | LiveType::Choice(_) | LiveType::Level | LiveType::Racks => {
+                SettingType::String
+            }
             LiveType::Switch => SettingType::Boolean,
             LiveType::Count(_) | LiveType::Voters => SettingType::Int,
             LiveType::Size(_) | LiveType::Millis(_) => SettingType::Long,

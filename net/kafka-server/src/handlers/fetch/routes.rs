@@ -3,6 +3,7 @@
 
 use super::Responses;
 use crate::budget::Reservation;
+use crate::consumer_counts::CountedConsumer;
 use crate::context::RequestContext;
 use crate::fetch_session::{FetchSession, PartitionResponse};
 use crate::handlers::{known_epoch, partition};
@@ -19,12 +20,27 @@ pub(crate) struct FetchRoutes<B: IoBackend> {
     /// The versions of the metadata and of the rights for which the routes hold.
     valid_for: Option<(u64, u64)>,
     memory: Reservation,
+    consumer: CountedConsumer,
 }
 
 impl<B: IoBackend> FetchRoutes<B> {
     pub(super) fn new(context: &RequestContext<B>) -> Box<Self> {
         let memory = context.server.budgets().watches.empty_reservation();
-        Box::new(FetchRoutes { watched: WatchedFetches::new(context.router()), valid_for: None, memory })
+        let consumer = context.server.consumers.add(context.router().core());
+        Box::new(FetchRoutes {
+            watched: WatchedFetches::new(context.router()),
+            valid_for: None,
+            memory,
+            consumer,
+        })
+    }
+
+    /// Records the shards of a response of `bytes` for the connection's migration. It stays on its core while
+    /// theirs has many more consumers.
+    pub(super) fn record_owners(&self, context: &RequestContext<B>, bytes: usize) {
+        if self.watched.shards().all(|shard| self.consumer.may_move_to(context.router().core_of(shard))) {
+            context.record_owners(self.watched.shards(), bytes);
+        }
     }
 
     /// Brings the routes up to date with the session, and adds the partitions without one to `refused`.

@@ -198,9 +198,18 @@ impl<B: IoBackend> PendingProduce<B> {
             let _memory = memory;
             context.router().leaders().wait_for_successors(context.server.backend(), &moving, here).await;
             let brokers = context.brokers();
+            let view = context.view();
+            // The limit is asked once for each topic of the request.
+            let mut has_hints = vec![None; results.len()];
             for Route { raft_group, topic, partition, .. } in routes {
+                let admit = || {
+                    let width = view.partition(raft_group).map_or(0, |(topic, _)| topic.partitions.len());
+                    context.leader_hints.admit(width, context.server.backend().now())
+                };
                 let part = &mut results[topic].1[partition];
-                part.leader = brokers.new_leader(raft_group, part.error);
+                part.leader = brokers
+                    .new_leader(raft_group, part.error)
+                    .filter(|_| *has_hints[topic].get_or_insert_with(admit));
             }
             let endpoints =
                 brokers.endpoints(results.iter().flat_map(|(_, parts)| parts).filter_map(|part| part.leader));

@@ -103,3 +103,27 @@ fn a_follower_rejects_requests_that_only_the_leader_can_serve() {
         }
     });
 }
+
+#[test]
+fn a_producer_that_keeps_writing_to_a_follower_of_a_wide_topic_gets_a_limited_number_of_hints() {
+    on_three(3, |three| async move {
+        three.make(topic("orders", 40, 3, &[])).await;
+        let leader = three.leader("orders").await;
+        let follower = three.client(1 + leader % 3).await;
+        let header = flumen_kafka::Header { api: Api::Produce, version: 12, correlation: 1 };
+        let request =
+            flumen_kafka::client::request(header, "test", &produce_of("orders", 0, -1, batch(&["lost"])));
+        let mut hints = 0;
+        for _ in 0..50 {
+            follower.send(request.repeat(30)).await;
+            for _ in 0..30 {
+                let response: ProduceResponse =
+                    flumen_kafka::client::read_response(header, follower.response().await.unwrap()).unwrap();
+                let part = &response.responses[0].partition_responses[0];
+                assert_eq!(part.error_code, NOT_LEADER_OR_FOLLOWER);
+                hints += usize::from(part.current_leader.leader_id.0 == leader);
+            }
+        }
+        assert_eq!(hints, 40_000 / 40);
+    });
+}

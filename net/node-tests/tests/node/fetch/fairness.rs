@@ -92,7 +92,11 @@ fn fetching_many_partitions_from_disk_reads_each_byte_about_once() {
 fn consumers_in_step_share_their_disk_reads() {
     const BATCHES: i64 = 200;
     const BATCH: usize = 32 * 1024;
-    let limits = |limits: &mut Limits| limits.read_ahead_bytes_max = 512 * 1024;
+    let limits = |limits: &mut Limits| {
+        limits.read_ahead_bytes_max = 512 * 1024;
+        // A limit that grows after the first response would put the consumers out of step.
+        limits.fetch_bytes_max = limits.reply_bytes_per_connection_max;
+    };
     on_a_node(1, limits, |backend| async move {
         let client = Client::connect(&backend, 1).await;
         for _ in 0..BATCHES {

@@ -86,3 +86,61 @@ fn an_unknown_partition_does_not_end_the_wait() {
         },
     );
 }
+
+#[test]
+fn appends_below_min_bytes_do_not_wake_a_fetch() {
+    const APPENDS: usize = 200;
+    for partitions in [1, 8] {
+        on_a_node(
+            8,
+            |_| {},
+            move |backend| async move {
+                let (reader, writer) =
+                    (Client::connect(&backend, 8).await, Client::connect(&backend, 8).await);
+                let write = async |partition| {
+                    let [_, before] = backend.messages_and_wake_ups();
+                    for _ in 0..APPENDS {
+                        writer.produce(partition, &value(200)).await;
+                    }
+                    backend.messages_and_wake_ups()[1] - before
+                };
+                write(2).await;
+                let alone = write(2).await;
+                let bytes_min = (APPENDS * crate::common::batch(&[&value(200)]).len()) as i32;
+                let options = FetchOptions { bytes_min, wait_ms: 30_000, ..FetchOptions::default() };
+                let wanted = Vec::from_iter(
+                    (0..partitions).map(|part| (part, if part == 2 { 2 * APPENDS as i64 } else { 0 })),
+                );
+                let began = backend.now();
+                let (fetched, beside) = join2(reader.fetch(options, &wanted, &[]), write(0)).await;
+                assert_eq!(fetched.served(), [(0, APPENDS as i64)]);
+                assert!(backend.now().since(began) < 10 * SECOND);
+                assert!(
+                    beside < alone + APPENDS as u64,
+                    "{beside} wake-ups beside {partitions} partitions, {alone} alone"
+                );
+            },
+        );
+    }
+}
+
+#[test]
+fn a_fetch_that_sleeps_through_appends_returns_them_at_its_timeout_or_at_a_partitions_limit() {
+    for partitions in [1, 4] {
+        on_a_node(
+            4,
+            |limits| limits.retention_grace_ms = 60_000,
+            move |backend| async move {
+                let from = |offset| {
+                    Vec::from_iter((0..partitions).map(|part| (part, if part == 0 { offset } else { 0 })))
+                };
+                let options = FetchOptions { bytes_min: 50_000, wait_ms: 12_500, ..FetchOptions::default() };
+                let (took, fetched) = fetch_beside(&backend, options, &from(0), &[(0, 100); 10]).await;
+                assert_eq!((took.as_secs(), fetched.served()), (12, vec![(0, 10)]));
+                let options = FetchOptions { part_bytes_max: 8_000, wait_ms: 20_000, ..options };
+                let (took, fetched) = fetch_beside(&backend, options, &from(10), &[(0, 1_000); 10]).await;
+                assert_eq!((took.as_secs(), fetched.served()), (8, vec![(0, 17)]));
+            },
+        );
+    }
+}

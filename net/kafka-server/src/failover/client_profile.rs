@@ -1,0 +1,203 @@
+//! What a connection's requests have shown of its client, which decides whether closing it is safe. No I/O.
+
+use flumen_io::Mono;
+use flumen_kafka::Api;
+use flumen_model::node::live::ClientFailover;
+use std::cell::Cell;
+
+/// The oldest versions with which the client suite has shown that a disconnect does no harm.
+const JAVA_MIN: (u32, u32) = (3, 9);
+const LIBRDKAFKA_MIN: (u32, u32) = (2, 10);
+/// A client with more offset lookups than a start needs makes them regularly.
+const LOOKUPS_OF_A_START: u8 = 2;
+
+/// The use of a connection, in the order of the care that it needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    /// It may belong to any client, so it is left alone.
+    Unknown,
+    Consumer,
+    IdempotentProducer,
+    /// A retry can duplicate or reorder its records, or it uses transactions.
+    OtherProducer,
+    /// Closing it would lose records without acks, release a queue worker's jobs, or fail a call to a
+    /// coordinator or an admin call.
+    Protected,
+}
+
+/// One connection's profile. It migrates with the connection.
+#[derive(Clone, Debug)]
+pub(crate) struct ClientProfile {
+    role: Cell<Role>,
+    connected_at: Mono,
+    metadata_at: Cell<Option<Mono>>,
+    offset_lookups: Cell<u8>,
+    /// The connection closes in place of its next fetch.
+    ends_at_next_fetch: Cell<bool>,
+}
+
+impl ClientProfile {
+    pub(crate) fn new(now: Mono) -> ClientProfile {
+        ClientProfile {
+            role: Cell::new(Role::Unknown),
+            connected_at: now,
+            metadata_at: Cell::new(None),
+            offset_lookups: Cell::new(0),
+            ends_at_next_fetch: Cell::new(false),
+        }
+    }
+
+    /// Records a request other than Produce.
+    #[inline]
+    pub(crate) fn record_request(&self, api: Api) {
+        if api == Api::ListOffsets {
+            self.offset_lookups.set(self.offset_lookups.get().saturating_add(1));
+        }
+        self.raise(match api {
+            Api::Fetch => Role::Consumer,
+            // Clients send these to any broker, and retry them.
+            Api::ApiVersions
+            | Api::Metadata
+            | Api::ListOffsets
+            | Api::OffsetForLeaderEpoch
+            | Api::FindCoordinator
+            | Api::InitProducerId => Role::Unknown,
+            _ => Role::Protected,
+        });
+    }
+
+    /// Records a produced batch.
+    #[inline]
+    pub(crate) fn record_batch(&self, is_only_idempotent: bool) {
+        self.raise(if is_only_idempotent { Role::IdempotentProducer } else { Role::OtherProducer });
+    }
+
+    /// Records a Produce request with `acks=0`.
+    pub(crate) fn record_unacknowledged(&self) {
+        self.raise(Role::Protected);
+    }
+
+    #[inline]
+    fn raise(&self, role: Role) {
+        self.role.set(self.role.get().max(role));
+    }
+
+    pub(super) fn record_metadata(&self, now: Mono) {
+        self.metadata_at.set(Some(now));
+    }
+
+    pub(super) fn connected_at(&self) -> Mono {
+        self.connected_at
+    }
+
+    pub(super) fn has_metadata_since(&self, since: Mono) -> bool {
+        self.metadata_at.get().is_some_and(|at| at >= since)
+    }
+
+    pub(super) fn has_produced(&self) -> bool {
+        matches!(self.role.get(), Role::IdempotentProducer | Role::OtherProducer)
+    }
+
+    /// Makes the connection of a Java consumer end at its next fetch; returns false for any other. An offset
+    /// lookup may wait behind its current fetch. If that failed, it would wait for a refresh of the metadata,
+    /// which can go to the dead node.
+    pub(super) fn defer_disconnect(&self, software: &str) -> bool {
+        self.ends_at_next_fetch.set(self.role.get() == Role::Consumer && java_version(software).is_some());
+        self.ends_at_next_fetch.get()
+    }
+
+    #[inline]
+    pub(super) fn take_deferred_disconnect(&self) -> bool {
+        self.ends_at_next_fetch.take()
+    }
+
+    pub(super) fn is_java_producer(&self, software: &str) -> bool {
+        self.has_produced() && java_version(software).is_some()
+    }
+
+    /// Whether the setting allows closing the connection of a client with this name and version.
+    pub(super) fn may_disconnect(&self, mode: ClientFailover, software: &str) -> bool {
+        let is_librdkafka = librdkafka_version(software) >= Some(LIBRDKAFKA_MIN);
+        match (mode, self.role.get()) {
+            (ClientFailover::Off, _) | (_, Role::Unknown | Role::Protected) => false,
+            (ClientFailover::All | ClientFailover::Rebootstrap, _) => true,
+            (ClientFailover::Safe, Role::Consumer) => {
+                let is_java = java_version(software) >= Some(JAVA_MIN);
+                is_librdkafka || (is_java && self.offset_lookups.get() <= LOOKUPS_OF_A_START)
+            }
+            // Java's producer would keep waiting for the requests that it has sent to the dead node.
+            (ClientFailover::Safe, Role::IdempotentProducer) => is_librdkafka,
+            (ClientFailover::Safe, Role::OtherProducer) => false,
+        }
+    }
+}
+
+fn java_version(software: &str) -> Option<(u32, u32)> {
+    major_and_minor(software.strip_prefix("apache-kafka-java ")?)
+}
+
+/// Confluent's bindings append the library's version to their own.
+fn librdkafka_version(software: &str) -> Option<(u32, u32)> {
+    let of_binding = || Some(software.split_once("-rdkafka-")?.1);
+    major_and_minor(software.strip_prefix("librdkafka ").or_else(of_binding)?.trim_start_matches('v'))
+}
+
+fn major_and_minor(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    numbers.next()?.zip(numbers.next()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const JAVA: &str = "apache-kafka-java 4.3.1";
+    const PYTHON: &str = "confluent-kafka-python 2.16.0-rdkafka-2.16.0";
+
+    /// Whether `safe` and `all` close such a connection.
+    fn closes(software: &str, requests: impl Fn(&ClientProfile)) -> [bool; 2] {
+        let profile = ClientProfile::new(Mono(0));
+        profile.record_request(Api::Metadata);
+        requests(&profile);
+        assert!(!profile.may_disconnect(ClientFailover::Off, software));
+        [ClientFailover::Safe, ClientFailover::All].map(|mode| profile.may_disconnect(mode, software))
+    }
+
+    #[test]
+    fn by_default_only_tested_consumers_and_idempotent_librdkafka_producers_are_disconnected() {
+        let fetch = |profile: &ClientProfile| profile.record_request(Api::Fetch);
+        for software in [JAVA, PYTHON, "librdkafka 2.10.0"] {
+            assert_eq!(closes(software, fetch), [true, true], "{software}");
+            assert_eq!(closes(software, |profile| profile.record_batch(false)), [false, true]);
+            assert_eq!(closes(software, |profile| profile.record_batch(true)), [software != JAVA, true]);
+        }
+        for software in ["", "sarama 1.45.0", "librdkafka 2.9.9", "apache-kafka-java 2.8.2", "librdkafka x"] {
+            assert_eq!(closes(software, fetch), [false, true], "{software}");
+        }
+    }
+
+    #[test]
+    fn a_java_consumer_that_keeps_looking_up_offsets_is_spared() {
+        let requests = |profile: &ClientProfile| {
+            profile.record_request(Api::Fetch);
+            (0..3).for_each(|_| profile.record_request(Api::ListOffsets));
+        };
+        assert_eq!([JAVA, PYTHON].map(|software| closes(software, requests)), [[false, true], [true, true]]);
+    }
+
+    #[test]
+    fn workers_coordinators_and_producers_without_acks_are_never_disconnected() {
+        assert_eq!(closes(PYTHON, |_| {}), [false, false]);
+        for api in [Api::ShareFetch, Api::Heartbeat, Api::OffsetCommit, Api::EndTxn, Api::CreateTopics] {
+            let requests = |profile: &ClientProfile| {
+                [api, Api::Fetch].into_iter().for_each(|api| profile.record_request(api))
+            };
+            assert_eq!(closes(PYTHON, requests), [false, false], "{api:?}");
+        }
+        let without_acks = |profile: &ClientProfile| {
+            profile.record_unacknowledged();
+            profile.record_batch(false);
+        };
+        assert_eq!(closes(PYTHON, without_acks), [false, false]);
+    }
+}

@@ -1,0 +1,41 @@
+//! Tests of the large responses that a consumer with a backlog gets.
+
+use super::*;
+
+const PARTITIONS: i32 = 8;
+const SMALL: usize = 64 * 1024;
+const PART_BYTES: usize = 50_000;
+
+/// Checks the sizes of fetches of all partitions, each of which has more than its limit.
+fn response_sizes(fetch_bytes_max: usize, expected: std::ops::Range<usize>) {
+    let limits = move |limits: &mut Limits| {
+        limits.reply_bytes_per_connection_max = SMALL;
+        limits.fetch_bytes_max = fetch_bytes_max;
+    };
+    on_a_node(PARTITIONS as u32, limits, move |backend| async move {
+        let client = Client::connect(&backend, PARTITIONS as usize).await;
+        for part in (0..PARTITIONS).cycle().take(6 * PARTITIONS as usize) {
+            client.produce(part, &value(9_900)).await;
+        }
+        let wanted = Vec::from_iter((0..PARTITIONS).map(|part| (part, 0)));
+        let options = FetchOptions { part_bytes_max: PART_BYTES as i32, ..FetchOptions::default() };
+        assert!(client.fetch(options, &wanted, &[]).await.bytes <= SMALL, "a new connection starts small");
+        // These would use up the core's budget if a response kept its reservation.
+        let mut largest = 0;
+        for _ in 0..300 {
+            largest = largest.max(client.fetch(options, &wanted, &[]).await.bytes);
+        }
+        let last = client.fetch(options, &wanted, &[]).await.bytes;
+        assert!(expected.contains(&largest) && expected.contains(&last), "{largest} and {last} bytes");
+    });
+}
+
+#[test]
+fn a_consumer_with_a_backlog_gets_all_that_it_requests_in_one_response() {
+    response_sizes(55 << 20, 390_000..410_000);
+}
+
+#[test]
+fn the_setting_limits_a_large_response() {
+    response_sizes(200_000, 150_000..200_001);
+}
