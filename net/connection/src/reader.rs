@@ -28,6 +28,11 @@ pub(crate) async fn run<P: Protocol>(connection: Rc<P>, mut received: BytesMut) 
         Box::pin(stop_and_linger(&*connection)).await;
     }
     if !connection.transport().is_migrating() {
+        if !connection.transport().is_closed() {
+            // Thousands of clients can disconnect at once, and closing their sockets would delay acks. The core
+            // resumes only one yielded task at a time.
+            connection.backend().yield_now().await;
+        }
         close(&*connection);
     }
     connection.on_reader_stopped().await;
@@ -58,13 +63,7 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
                             connection.backend().sleep(PAUSE).await;
                         }
                     }
-                    _ if transport.is_closed() => return Ok(()),
-                    // Thousands of clients can disconnect at once, and closing their sockets would delay acks.
-                    // The core resumes only one yielded task at a time.
-                    _ => {
-                        connection.backend().yield_now().await;
-                        return Ok(());
-                    }
+                    _ => return Ok(()),
                 }
             }
         }

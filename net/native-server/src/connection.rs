@@ -52,7 +52,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) fn new(
         transport: Transport<Self>,
         shard: Rc<Shard<B>>,
-        placement: Option<ShardPlacement>,
+        placement: Option<Rc<ShardPlacement>>,
         router: Rc<Router<B>>,
         access: Access<B>,
         (version, features): (u16, u64),

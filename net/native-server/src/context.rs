@@ -21,7 +21,7 @@ pub(crate) struct RequestContext<B: IoBackend> {
     pub(crate) id: u64,
     pub(crate) traffic: ClientTraffic,
     pub(crate) shard: Rc<Shard<B>>,
-    pub(crate) placement: Option<ShardPlacement>,
+    pub(crate) placement: Option<Rc<ShardPlacement>>,
     pub(crate) router: Rc<Router<B>>,
     pub(crate) access: Access<B>,
     /// The negotiated protocol version.

@@ -137,7 +137,7 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::Status(_) => {
                 let json = crate::status::status_json(
                     &self.context.shard,
-                    self.context.placement,
+                    self.context.placement.as_deref().copied(),
                     &self.context.router,
                     self.context.access.node().as_deref(),
                 );

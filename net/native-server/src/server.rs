@@ -25,8 +25,8 @@ pub struct ServerStatus {
     pub shards: u16,
     /// The release, for display.
     pub version: &'static str,
-    /// Where this shard runs; `None` on a simulated machine.
-    pub placement: Option<ShardPlacement>,
+    /// Where this shard runs; `None` on a simulated machine. All its connections share it.
+    pub placement: Option<Rc<ShardPlacement>>,
 }
 
 /// Serves one shard's native connections.
@@ -85,8 +85,14 @@ impl<B: IoBackend> flumen_connection::Server<Connection<B>> for Server<B> {
         let shard = self.shard.clone();
         let router = self.router.clone();
         let access = Access::new(shard.clone(), session, self.quota_buckets.clone(), &hello.client_id);
-        let connection =
-            Connection::new(transport, shard, self.status.placement, router, access, (version, features));
+        let connection = Connection::new(
+            transport,
+            shard,
+            self.status.placement.clone(),
+            router,
+            access,
+            (version, features),
+        );
         let reply = HelloReply {
             version,
             features,

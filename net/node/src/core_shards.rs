@@ -272,7 +272,7 @@ async fn open_shard<B: IoBackend>(
         node: cluster_id(superblock),
         shards: superblock.shards,
         version: context.config.version,
-        placement: context.handle.placement.get(usize::from(shard.id().0)).copied(),
+        placement: context.handle.placement.get(usize::from(shard.id().0)).copied().map(Rc::new),
     };
     let server = Server::new(shard.clone(), router.clone(), status, context.quota_buckets.clone());
     let incoming = LocalQueue::bounded(INCOMING_MAX);

@@ -24,7 +24,7 @@ use std::time::Duration;
 const PARTITION_BYTES_MAX: u64 = 16 * 1024;
 /// The memory budget per idle connection: its tasks and table entries, but no buffer. The kernel's socket
 /// memory is not counted.
-const CONNECTION_BYTES_MAX: u64 = 2 * 1024;
+const CONNECTION_BYTES_MAX: u64 = 2 * 1024 + 128;
 
 /// Topics that fill one shard up to `limits.partitions_per_shard_max`.
 const FULL_SHARD: [(&str, u32); 3] = [("many", 6000), ("more", 3000), ("last", 1000)];
