@@ -17,6 +17,7 @@ pub(crate) struct Brokers<'a> {
     leaders: &'a Leaders,
     all: Vec<Broker>,
     view: MetadataView,
+    names_last_leaders: bool,
 }
 
 /// A partition's leader and replicas, as reported to clients.
@@ -36,7 +37,12 @@ impl<'a> Brokers<'a> {
             None => setup.brokers.clone(),
             Some(listener) => cluster_brokers(setup, listener, view, leaders),
         };
-        Brokers { setup, leaders, all, view: view.clone() }
+        Brokers { setup, leaders, all, view: view.clone(), names_last_leaders: false }
+    }
+
+    /// If set, a partition without a known leader is listed with its last one, as a Kafka broker would.
+    pub(crate) fn with_last_leaders(self, names_last_leaders: bool) -> Brokers<'a> {
+        Brokers { names_last_leaders, ..self }
     }
 
     /// All brokers, sorted by id.
@@ -115,6 +121,7 @@ impl<'a> Brokers<'a> {
         // replica may receive no leadership updates, and the replica that it names will redirect the client.
         let is_guessed = self.setup.listener.is_none() || partition.on(self.setup.node).is_none();
         let known = self.leader(partition.raft_group).map(|(broker, epoch)| (BrokerId(broker.id), epoch));
+        let known = known.or_else(|| self.last_leader(partition.raft_group));
         if let Some(moving) = &partition.reassignment {
             let was_there =
                 |broker: &BrokerId| moving.original.iter().any(|(node, _)| id_of(*node) == broker.0);
@@ -134,6 +141,16 @@ impl<'a> Brokers<'a> {
         PartitionPlacement { error, leader, epoch, replicas, in_sync, offline }
     }
 
+    /// Never this node, which knows that it does not lead.
+    fn last_leader(&self, raft_group: RaftGroupId) -> Option<(BrokerId, i32)> {
+        if !self.names_last_leaders {
+            return None;
+        }
+        let (node, epoch) =
+            self.leaders.last_leader(raft_group).filter(|(node, _)| *node != self.setup.node)?;
+        Some((BrokerId(self.find(id_of(node))?.id), epoch as i32))
+    }
+
     /// The likely leader of a partition that has a majority online but no leader that this node can reach. A
     /// client that gets "no leader" keeps asking the same node, whereas the broker named in a wrong guess
     /// corrects it.
@@ -148,7 +165,7 @@ impl<'a> Brokers<'a> {
         if 2 * voters_online.clone().count() <= partition.voters().len() {
             return None;
         }
-        let last = leaders.last_leader(partition.raft_group).map(id_of);
+        let last = leaders.last_leader(partition.raft_group).map(|(node, _)| id_of(node));
         let others = voters_online.filter(|broker| broker.0 != id_of(self.setup.node));
         others.min_by_key(|broker| Some(broker.0) != last)
     }

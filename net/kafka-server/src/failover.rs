@@ -5,9 +5,11 @@
 //! surviving nodes close the connections of the clients that are safe from that.
 
 mod client_profile;
+mod cut_off;
 mod outage;
 
 pub(crate) use client_profile::ClientProfile;
+pub(crate) use cut_off::CutOff;
 pub(crate) use outage::Outage;
 
 use crate::connection::Connection;
@@ -36,13 +38,23 @@ impl<B: IoBackend> Server<B> {
         let view = self.shard().view();
         let is_omitted =
             |node| view.node(node).is_some_and(|one| one.offline) && !self.router().leaders().leads_any(node);
-        let dead = heard.filter(|(node, at)| now.since(*at) > SILENCE_MIN && is_omitted(*node));
+        let silent =
+            Vec::from_iter(heard.filter(|(_, at)| now.since(*at) > SILENCE_MIN).map(|(node, _)| node));
+        if !silent.is_empty() && 2 * silent.len() >= view.nodes().len() {
+            self.cut_off.borrow_mut().record(now);
+        }
+        let dead = silent.into_iter().filter(|node| is_omitted(*node));
         let survivors = || view.nodes().iter().filter(|node| !node.offline).map(|node| node.id);
         let turn = || (survivors().filter(|id| *id < self.shard().node()).count(), survivors().count());
-        let is_turn = self.outage.borrow_mut().advance(dead.map(|(node, _)| node), turn, now);
+        let is_turn = self.outage.borrow_mut().advance(dead, turn, now);
         if is_turn && self.client_failover() != ClientFailover::Off {
             drop(self.backend().spawn(self.clone().disconnect_stale_clients()));
         }
+    }
+
+    /// Whether Metadata names the last known leader of a partition in place of "no leader"; see [`CutOff`].
+    pub(crate) fn names_last_leaders(&self) -> bool {
+        self.cut_off.borrow().is_recent(self.backend().now()) && self.client_failover() != ClientFailover::Off
     }
 
     /// An earlier release could not store the setting that turns this off.

@@ -51,7 +51,8 @@ impl<'a, B: IoBackend> ReplicaSelector<'a, B> {
     pub(crate) fn way_back(&self, raft_group: RaftGroupId, requested_epoch: i32) -> Option<i32> {
         let leaders = self.context.router().leaders();
         let known = leaders.of(raft_group)?;
-        let leader = known.leader.map(|(node, _)| node).or(leaders.last_leader(raft_group))?;
+        let leader =
+            known.leader.map(|(node, _)| node).or(leaders.last_leader(raft_group).map(|(node, _)| node))?;
         if !self.is_in_rack {
             // If its follower becomes the leader, librdkafka can know that, and still stay with the former
             // one.

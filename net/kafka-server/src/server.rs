@@ -4,7 +4,7 @@ use crate::acceptor::Arrival;
 use crate::budget::{Budgets, Reservation};
 use crate::connection::{ClientState, Connection};
 use crate::consumer_counts::ConsumerCounts;
-use crate::failover::Outage;
+use crate::failover::{CutOff, Outage};
 use crate::fetch_session::FetchSession;
 use crate::handlers::ProduceState;
 use crate::spares::Spares;
@@ -38,6 +38,7 @@ pub struct Server<B: IoBackend> {
     last_session_id: Cell<i32>,
     pub(crate) connections: Connections<Connection<B>>,
     pub(crate) outage: RefCell<Outage>,
+    pub(crate) cut_off: RefCell<CutOff>,
 }
 
 impl<B: IoBackend> Server<B> {
@@ -63,6 +64,7 @@ impl<B: IoBackend> Server<B> {
             last_session_id: Cell::new(0),
             connections: Connections::default(),
             outage: RefCell::default(),
+            cut_off: RefCell::default(),
         })
     }
 

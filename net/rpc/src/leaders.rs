@@ -34,7 +34,7 @@ type Reports = SmallVec<[(UpdateSource, Leadership); 1]>;
 #[derive(Clone, Copy)]
 struct Leaderless {
     since: Mono,
-    last_leader: Option<NodeId>,
+    last_leader: Option<(NodeId, u32)>,
 }
 
 /// The leaders of all Raft groups that this node knows.
@@ -97,8 +97,8 @@ impl Leaders {
         Some(self.of(raft_group)?.leader?.0)
     }
 
-    /// The node that last led a Raft group that has no known leader now.
-    pub fn last_leader(&self, raft_group: RaftGroupId) -> Option<NodeId> {
+    /// The node that last led a Raft group that has no known leader now, and its leader epoch.
+    pub fn last_leader(&self, raft_group: RaftGroupId) -> Option<(NodeId, u32)> {
         self.leaderless.borrow().get(&raft_group)?.last_leader
     }
 
@@ -172,7 +172,8 @@ impl Leaders {
             *counts.entry(node).or_default() += 1;
         }
         if after.is_some_and(|known| known.leader.is_none()) {
-            leaderless.entry(raft_group).or_insert(Leaderless { since: now(), last_leader: node_of(before) });
+            let last_leader = node_of(before).zip(before.map(|known| known.epoch));
+            leaderless.entry(raft_group).or_insert(Leaderless { since: now(), last_leader });
         } else {
             leaderless.remove(&raft_group);
             if was_isolated {

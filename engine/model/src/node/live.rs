@@ -49,10 +49,10 @@ pub struct StoredSettings {
 /// The values of `client_failover`. Each includes the ones before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientFailover {
-    /// None. It is the default, because a refresh that a disconnect causes can fail a client's offset lookup.
-    #[default]
+    /// None.
     Off,
     /// Those that are known to lose, repeat and reorder nothing.
+    #[default]
     Safe,
     /// All consumers, and all producers with acks.
     All,

@@ -8,10 +8,11 @@ import subprocess
 import sys
 import time
 from collections import defaultdict
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import told
+from dead_machine.networked import NetworkedCluster, NetworkedNode
 from node import Cluster, soon
 
 CLIENTS = os.environ["CLIENTS"]
@@ -27,11 +28,20 @@ IDEMPOTENT = "enable.idempotence=true"
 STALL_SECONDS_MAX = 15
 
 
+@contextmanager
+def frozen(node):
+    node.process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        node.process.send_signal(signal.SIGCONT)
+
+
 class Site(ExitStack):
     """`orders` has a leader on each node. `calm` has one partition, whose leader survives."""
 
-    def start(self, mode="safe", loses_coordinator=False):
-        self.cluster, self.outputs = Cluster("shards=1", "spin_us=0"), {}
+    def start(self, mode="safe", loses_coordinator=False, cluster=Cluster):
+        self.cluster, self.outputs = cluster("shards=1", "spin_us=0"), {}
         self.callback(self.cluster.stop)
         self.cluster.flumen("config", "set", f"client_failover={os.environ.get('CLIENT_FAILOVER', mode)}")
         self.cluster.flumen("topic", "create", "orders", "--partitions", "3")
@@ -78,19 +88,16 @@ class Site(ExitStack):
         soon(lambda: time.sleep(1) or all(map(has_all, self.outputs)), seconds)
         return [name for name in self.outputs if not has_all(name)]
 
-    def freeze(self, *periods):
-        """Freezes the node for each period, with 3 s between them. `None` lasts until all clients have recovered."""
+    def freeze(self, *periods, fault=frozen):
+        """Applies the fault to the node for each period, with 3 s between them. `None` lasts until all clients have recovered."""
         assert not self.wait_for_all(0)
         time.sleep(3)
         began = time.time()
         for seconds in periods:
-            self.victim.process.send_signal(signal.SIGSTOP)
-            try:
+            with fault(self.victim):
                 time.sleep(seconds or 8)
                 if not seconds:
                     self.wait_for_all(began + 7, 70)
-            finally:
-                self.victim.process.send_signal(signal.SIGCONT)
             time.sleep(3)
         assert not self.wait_for_all(time.time())
         return {name: self.check(name, began) for name in self.outputs}
@@ -138,6 +145,27 @@ def a_node_that_keeps_returning_harms_no_client(*_):
         site.freeze(4.5, 3.5, 6, 2)
 
 
+def flap(fault):
+    with Site() as site:
+        site.start(cluster=NetworkedCluster)
+        site.run_all()
+        site.freeze(4.5, 3.5, 6, 2, fault=getattr(NetworkedNode, fault))
+
+
+def flap_in_namespaces(fault):
+    """All processes end with the new pid namespace."""
+    private = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    subprocess.run([*private, sys.executable, "-m", "dead_machine.scenarios", fault], cwd=Path(__file__).parents[1], check=True)
+
+
+def a_flapping_link_harms_no_client(*_):
+    flap_in_namespaces("without_link")
+
+
+def a_node_that_keeps_losing_only_its_peers_harms_no_client(*_):
+    flap_in_namespaces("without_peers")
+
+
 def a_java_producer_recovers_by_a_rebootstrap_through_a_live_node(*_):
     with Site() as site:
         site.start("rebootstrap")
@@ -151,5 +179,10 @@ SCENARIOS = [
     clients_recover_long_before_their_timeouts,
     a_dead_coordinator_costs_no_client_a_record_or_a_rebalance,
     a_node_that_keeps_returning_harms_no_client,
+    a_flapping_link_harms_no_client,
+    a_node_that_keeps_losing_only_its_peers_harms_no_client,
     a_java_producer_recovers_by_a_rebootstrap_through_a_live_node,
 ]
+
+if __name__ == "__main__":
+    flap(sys.argv[1])

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn in_safe_mode_only_tested_consumers_and_idempotent_librdkafka_producers_are_disconnected() {
+    fn by_default_only_tested_consumers_and_idempotent_librdkafka_producers_are_disconnected() {
         let fetch = |profile: &ClientProfile| profile.record_request(Api::Fetch);
         for software in [JAVA, PYTHON, "librdkafka 2.10.0"] {
             assert_eq!(closes(software, fetch), [true, true], "{software}");

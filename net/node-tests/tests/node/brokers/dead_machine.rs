@@ -61,3 +61,23 @@ fn a_killed_process_or_a_short_pause_closes_no_connection() {
         assert_eq!(closed_after(&three, &client).await, None);
     });
 }
+
+#[test]
+fn a_cut_off_node_keeps_naming_the_leaders_on_other_nodes_for_a_limited_time() {
+    on_three(3, |three| async move {
+        three.make(topic("orders", 3, 3, &[])).await;
+        let on_others = async || {
+            let partitions = three.metadata(3, &["orders"]).await.unwrap().partitions;
+            Vec::from_iter(partitions.into_iter().filter(|(_, leader, _)| [1, 2].contains(leader)))
+        };
+        let before = on_others().await;
+        assert_eq!(before.len(), 2);
+        three.isolate(3);
+        for _ in 0..50 {
+            three.backend.sleep(SECOND / 5).await;
+            assert_eq!(on_others().await, before);
+        }
+        three.backend.sleep(90 * SECOND).await;
+        assert_eq!(on_others().await, []);
+    });
+}
