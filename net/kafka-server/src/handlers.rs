@@ -94,7 +94,7 @@ pub(crate) async fn dispatch<B: IoBackend>(
         Produce => unreachable!("the reader handles Produce"),
         Fetch => return fetch::fetch(context, sessions, header, &body).await,
         ApiVersions => cold!(cluster::versions),
-        Metadata => cold!(metadata::metadata, await),
+        Metadata => cold!(metadata::metadata, in pieces),
         ListOffsets => cold!(list_offsets::list_offsets, await),
         OffsetForLeaderEpoch => cold!(list_offsets::epoch_ends, await),
         FindCoordinator => cold!(cluster::find_coordinator, in pieces),

@@ -1,11 +1,13 @@
 //! Metadata and DescribeTopicPartitions, served from the core's own copy of the metadata. Only topic
 //! auto-creation waits for the controller.
 
+use super::bounded::SLICE;
 use super::wait_for_topic;
 use crate::brokers::Brokers;
 use crate::context::RequestContext;
 use crate::handlers::{name_of, text};
 use crate::{KafkaResult, kafka_code};
+use bytes::Bytes;
 use flumen_access::Resource;
 use flumen_connection::TopicChange;
 use flumen_engine::metadata::Topic;
@@ -20,7 +22,7 @@ use flumen_kafka::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use flumen_kafka::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
-use flumen_kafka::{Api, TopicRef, codes};
+use flumen_kafka::{Api, EncodedList, Header, TopicRef, codes};
 use flumen_model::node::topic::{TopicSettings, check_name, check_not_reserved};
 use flumen_model::{Code, TopicId};
 use flumen_rpc::CreateTopic;
@@ -29,9 +31,7 @@ use std::sync::Arc;
 
 /// The error that makes a client close its connections and start from its bootstrap addresses (KIP-1102).
 const REBOOTSTRAP_REQUIRED: i16 = 129;
-/// The handler yields after this many partitions.
-const PARTITIONS_AT_ONCE: usize = 500;
-/// The memory of one topic or partition in a response before it is encoded.
+/// An upper estimate of the memory of one topic or partition in a response.
 const ENTRY_BYTES: usize = 256;
 /// The maximum number of partitions in one DescribeTopicPartitions response, Kafka's default.
 const PAGE_PARTITIONS_MAX: i32 = 2000;
@@ -42,8 +42,9 @@ type Lookup = Result<Arc<Topic>, MetadataResponseTopic>;
 pub(super) async fn metadata<B: IoBackend>(
     context: &RequestContext<B>,
     request: MetadataRequest,
-    version: i16,
-) -> MetadataResponse {
+    header: Header,
+) -> flumen_model::Result<Vec<Bytes>> {
+    let version = header.version;
     let with_operations = request.include_topic_authorized_operations;
     let create = request.allow_auto_topic_creation && context.setup.config.auto_create_topics;
     // Version 0 has no null list, and an empty one means all topics.
@@ -63,21 +64,18 @@ pub(super) async fn metadata<B: IoBackend>(
     // memory at once.
     let _memory = context.server.budgets().metadata.reserve(bytes).await;
     // Use one snapshot of the brokers, so that every leader in the response is also in its broker list.
-    let known = context.brokers();
+    let known = context.brokers().with_last_leaders(context.server.names_last_leaders());
     let error = if context.on_metadata(version) { REBOOTSTRAP_REQUIRED } else { codes::NONE };
-    let mut topics = Vec::with_capacity(found.len());
-    let mut partitions = 0;
+    let mut topics = EncodedList::new(header);
+    let mut entries_since_yield = 0;
     for topic in found {
-        partitions += entries(&topic);
-        topics.push(topic.map_or_else(
-            |refused| refused,
-            |topic| {
-                let operations = context.operations_on(Resource::Topic(topic.name.as_str()), with_operations);
-                describe(&known, &topic, operations)
-            },
-        ));
-        if partitions >= PARTITIONS_AT_ONCE {
-            partitions = 0;
+        entries_since_yield += entries(&topic);
+        match topic {
+            Ok(topic) => push_topic(context, header, &known, &topic, with_operations, &mut topics).await,
+            Err(refused) => _ = topics.push(&refused),
+        }
+        if entries_since_yield >= SLICE {
+            entries_since_yield = 0;
             context.server.backend().yield_now().await;
         }
     }
@@ -90,13 +88,13 @@ pub(super) async fn metadata<B: IoBackend>(
     });
     let operations = context
         .operations_on(Resource::Cluster, request.include_cluster_authorized_operations && version <= 10);
-    MetadataResponse::default()
+    let response = MetadataResponse::default()
         .with_brokers(brokers.collect())
         .with_cluster_id(Some(text(context.setup.cluster.as_str())))
         .with_controller_id(known.admin_broker())
         .with_error_code(error)
-        .with_topics(topics)
-        .with_cluster_authorized_operations(operations)
+        .with_cluster_authorized_operations(operations);
+    topics.finish(|topics| response.clone().with_topics(topics))
 }
 
 /// The topics that the client may describe.
@@ -107,9 +105,7 @@ async fn visible_topics<B: IoBackend>(context: &RequestContext<B>) -> Vec<Arc<To
         if context.may_describe_topic(topic.name.as_str()) {
             visible.push(topic.clone());
         }
-        if context.access.is_enabled() {
-            context.pace(done).await;
-        }
+        context.pace(done).await;
     }
     visible
 }
@@ -124,10 +120,8 @@ async fn find_all<B: IoBackend>(
     let mut found = Vec::new();
     let mut named = BTreeSet::new();
     let mut described = BTreeSet::new();
-    for (count, requested) in (1..).zip(wanted) {
-        if count % PARTITIONS_AT_ONCE == 0 {
-            context.server.backend().yield_now().await;
-        }
+    for (done, requested) in wanted.into_iter().enumerate() {
+        context.pace(done).await;
         if !named.insert((requested_name(&requested).cloned(), requested.topic_id)) {
             continue;
         }
@@ -253,7 +247,16 @@ fn refused(requested: MetadataRequestTopic, code: i16, version: i16) -> Metadata
     }
 }
 
-fn describe(brokers: &Brokers<'_>, topic: &Topic, operations: i32) -> MetadataResponseTopic {
+/// Appends a topic to a response. A wide one is encoded in steps.
+async fn push_topic<B: IoBackend>(
+    context: &RequestContext<B>,
+    header: Header,
+    brokers: &Brokers<'_>,
+    topic: &Topic,
+    with_operations: bool,
+    topics: &mut EncodedList<MetadataResponseTopic>,
+) {
+    let operations = context.operations_on(Resource::Topic(topic.name.as_str()), with_operations);
     let partitions = topic.partitions.iter().map(|partition| {
         let placed = brokers.listed(topic, partition);
         MetadataResponsePartition::default()
@@ -265,11 +268,22 @@ fn describe(brokers: &Brokers<'_>, topic: &Topic, operations: i32) -> MetadataRe
             .with_isr_nodes(placed.in_sync)
             .with_offline_replicas(placed.offline)
     });
-    MetadataResponseTopic::default()
-        .with_name(Some(name_of(topic)))
-        .with_topic_id(topic.id.0)
-        .with_partitions(partitions.collect())
-        .with_topic_authorized_operations(operations)
+    let entry = |partitions| {
+        MetadataResponseTopic::default()
+            .with_name(Some(name_of(topic)))
+            .with_topic_id(topic.id.0)
+            .with_partitions(partitions)
+            .with_topic_authorized_operations(operations)
+    };
+    if topic.partitions.len() <= SLICE {
+        topics.push(&entry(partitions.collect()));
+        return;
+    }
+    let mut encoded = EncodedList::new(header);
+    for partition in partitions {
+        context.push(&mut encoded, partition).await;
+    }
+    topics.push_nested(encoded, entry);
 }
 
 fn page_of(
