@@ -25,7 +25,7 @@ use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::shard::{Shard, shutting_down};
 use crate::state_machine::{ReplicatedStateMachine, StateMachine, reject_unsupported};
 use bytes::Bytes;
-use flumen_io::local::Notify;
+use flumen_io::local::{DELIVERIES_PER_STEP, Notify, yield_to_deliveries};
 use flumen_io::{IoBackend, Mono};
 use flumen_log::Pieces;
 use flumen_model::node::limits::{Limits, OFFSETS_BYTES_MAX, OFFSETS_JOURNAL_DIVISOR};
@@ -147,11 +147,25 @@ impl<B: IoBackend> GroupCoordinator<B> {
         (call, receiver)
     }
 
-    fn respond(&self, call: CallId, response: Result<AnyGroupResponse>) {
-        let sender = self.pending_calls.borrow_mut().remove(&call);
-        if let Some(sender) = sender {
-            sender.send(response);
+    /// Sends responses that are already decided. A large group gets them in steps, so that acks pass between.
+    fn respond(&self, responses: Vec<(CallId, Result<AnyGroupResponse>)>) {
+        let mut pending = self.pending_calls.borrow_mut();
+        let ready =
+            responses.into_iter().filter_map(|(call, response)| Some((pending.remove(&call)?, response)));
+        let ready = Vec::from_iter(ready);
+        drop(pending);
+        if ready.len() <= DELIVERIES_PER_STEP {
+            return ready.into_iter().for_each(|(sender, response)| sender.send(response));
         }
+        let shard = self.shard();
+        drop(self.shard().backend.spawn(async move {
+            for (sent, (sender, response)) in (1..).zip(ready) {
+                sender.send(response);
+                if sent % DELIVERIES_PER_STEP == 0 {
+                    yield_to_deliveries(&shard.backend).await;
+                }
+            }
+        }));
     }
 
     /// Commits a command to the offsets log.
@@ -183,22 +197,24 @@ impl<B: IoBackend> GroupCoordinator<B> {
     fn apply_effects(&self) {
         events::log(self.groups.borrow_mut().take_events());
         let effects = self.groups.borrow_mut().take_effects();
+        let mut responses = Vec::new();
         for effect in effects {
             match effect {
                 Effect::Joined(call, response) => {
-                    self.respond(call, response.map(AnyGroupResponse::JoinGroup))
+                    responses.push((call, response.map(AnyGroupResponse::JoinGroup)))
                 }
                 Effect::Synced(call, response) => {
-                    self.respond(call, response.map(AnyGroupResponse::SyncGroup))
+                    responses.push((call, response.map(AnyGroupResponse::SyncGroup)))
                 }
                 Effect::HeartbeatResponse(call, response) => {
-                    self.respond(call, response.map(AnyGroupResponse::ConsumerHeartbeat))
+                    responses.push((call, response.map(AnyGroupResponse::ConsumerHeartbeat)))
                 }
                 Effect::Store { group, generation, reason } => {
                     self.store_generation(group, generation, reason)
                 }
             }
         }
+        self.respond(responses);
         let wake = self.groups.borrow().next_wake();
         if wake.is_some_and(|wake| wake < self.asleep_until.get()) {
             self.wakeup.notify_one();
