@@ -55,6 +55,8 @@ pub(crate) struct Core {
     /// All live tasks, so that they can be dropped when the core stops.
     tasks: RefCell<Slab<Waker>>,
     yielded: RefCell<VecDeque<Waker>>,
+    /// The last iteration has left expired timers to the next.
+    has_expired_timers: Cell<bool>,
 }
 
 impl Core {
@@ -75,6 +77,7 @@ impl Core {
             spin: Spin::new(spin),
             tasks: RefCell::default(),
             yielded: RefCell::default(),
+            has_expired_timers: Cell::new(false),
         }))
     }
 
@@ -177,12 +180,12 @@ impl Core {
 
     /// Wakes the tasks that I/O, timers or other cores have made ready. Blocks if there is nothing to run.
     fn poll_events(&self) {
-        if wake::ready_len() == 0 && self.yielded.borrow().is_empty() {
+        if wake::ready_len() == 0 && self.yielded.borrow().is_empty() && !self.has_expired_timers.get() {
             self.idle();
         } else {
             self.reactor.submit();
         }
-        self.timers.fire(mono());
+        self.has_expired_timers.set(self.timers.fire(mono()));
         self.wake_queue.drain_woken();
         let yielded = self.yielded.borrow_mut().pop_front();
         if let Some(waker) = yielded {

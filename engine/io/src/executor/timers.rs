@@ -5,6 +5,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::task::Waker;
 
+/// The waits of thousands of clients can expire together. Their tasks become ready a few in each iteration of the
+/// loop, so that an ack does not queue behind all of them.
+const FIRED_AT_ONCE: usize = 4;
+
 /// A timer's deadline, and a sequence number that breaks ties.
 pub(super) type Key = (Mono, u64);
 
@@ -45,13 +49,19 @@ impl Timers {
         self.waiting.borrow().first_key_value().map(|((due, _), _)| *due)
     }
 
-    /// Wakes all expired timers.
-    pub(super) fn fire(&self, now: Mono) {
+    /// Wakes the earliest expired timers, at most [`FIRED_AT_ONCE`]. Returns whether more have expired.
+    pub(super) fn fire(&self, now: Mono) -> bool {
+        let mut fired = 0;
         while self.next().is_some_and(|due| due <= now) {
+            if fired == FIRED_AT_ONCE {
+                return true;
+            }
             let first = self.waiting.borrow_mut().pop_first();
             let (_, waker) = first.expect("a timer is due");
             waker.wake();
+            fired += 1;
         }
+        false
     }
 }
 
@@ -68,5 +78,13 @@ mod tests {
         assert!(timers.is_pending(keys[0], Waker::noop()) && !timers.is_pending(keys[1], Waker::noop()));
         timers.remove(keys[0]);
         assert_eq!(timers.next(), None);
+    }
+
+    #[test]
+    fn many_expired_timers_fire_in_steps_and_in_order() {
+        let timers = Timers::default();
+        (0..6).for_each(|due| _ = timers.add(Mono(due), Waker::noop().clone()));
+        assert_eq!((timers.fire(Mono(9)), timers.next()), (true, Some(Mono(4))));
+        assert_eq!((timers.fire(Mono(9)), timers.next()), (false, None));
     }
 }
