@@ -57,7 +57,7 @@ pub(crate) struct FetchSession {
     /// The epoch expected in the next request.
     epoch: i32,
     /// By topic first, so that a name is stored and compared once, however many partitions it has.
-    topics: BTreeMap<Arc<TopicRef>, BTreeMap<i32, usize>>,
+    topics: BTreeMap<Arc<TopicRef>, SessionTopic>,
     name_bytes: usize,
     partitions: Slab<SessionPartition>,
     /// The most partitions that it has had. Their memory stays allocated.
@@ -70,6 +70,14 @@ pub(crate) struct FetchSession {
     abandoned: Vec<RaftGroupId>,
     /// The highest rank in the fetch order. New partitions, and those that returned records, go after it.
     last_rank: u64,
+}
+
+#[derive(Debug)]
+struct SessionTopic {
+    /// The same as its key in the map, which saves a second lookup for each request.
+    name: Arc<TopicRef>,
+    /// The key of each partition, by its number.
+    keys: BTreeMap<i32, usize>,
 }
 
 #[derive(Debug)]
@@ -161,14 +169,14 @@ impl FetchSession {
 
     fn add(&mut self, request: &FetchRequest, is_full: bool) {
         for named in request.topics.iter().filter(|named| !named.partitions.is_empty()) {
-            let topic =
-                self.topics.get_key_value(&named.topic).map(|(topic, _)| topic.clone()).unwrap_or_else(
-                    || {
-                        self.name_bytes += name_bytes(&named.topic);
-                        Arc::new(named.topic.clone())
-                    },
-                );
-            let keys = self.topics.entry(topic.clone()).or_default();
+            let SessionTopic { name: topic, keys } = match self.topics.get_mut(&named.topic) {
+                Some(known) => known,
+                None => {
+                    self.name_bytes += name_bytes(&named.topic);
+                    let name = Arc::new(named.topic.clone());
+                    self.topics.entry(name.clone()).or_insert(SessionTopic { name, keys: BTreeMap::new() })
+                }
+            };
             for &requested in &named.partitions {
                 self.last_rank += 1;
                 let rank = self.last_rank;
@@ -186,13 +194,15 @@ impl FetchSession {
             }
         }
         self.partitions_max = self.partitions_max.max(self.partitions.len());
-        self.changed.sort_unstable();
-        self.changed.dedup();
-        self.changed.shrink_to(2 * self.partitions_max + 4);
+        if self.changed.len() > 1 {
+            self.changed.sort_unstable();
+            self.changed.dedup();
+            self.changed.shrink_to(2 * self.partitions_max + 4);
+        }
     }
 
     fn forget(&mut self, topic: &TopicRef, numbers: &[i32]) {
-        let Some(keys) = self.topics.get_mut(topic) else { return };
+        let Some(SessionTopic { keys, .. }) = self.topics.get_mut(topic) else { return };
         let removed = numbers.iter().filter_map(|number| keys.remove(number));
         self.abandoned.extend(removed.filter_map(|key| self.partitions.remove(key).route));
         if keys.is_empty() {
@@ -210,7 +220,7 @@ impl FetchSession {
     pub(crate) fn take_changed(&mut self, all: bool, mut visit: impl FnMut(usize, &mut SessionPartition)) {
         if all {
             self.changed.clear();
-            self.changed.extend(self.topics.values().flat_map(BTreeMap::values));
+            self.changed.extend(self.topics.values().flat_map(|topic| topic.keys.values()));
         }
         for key in self.changed.drain(..) {
             self.partitions.get_mut(key).into_iter().for_each(|partition| visit(key, partition));
@@ -281,7 +291,7 @@ mod tests {
 
     /// The partitions and offsets that the next fetch would read.
     fn wanted(session: &FetchSession) -> Vec<(String, i32, i64)> {
-        let all = session.topics.values().flat_map(BTreeMap::values).map(|key| {
+        let all = session.topics.values().flat_map(|topic| topic.keys.values()).map(|key| {
             let SessionPartition { topic, requested, .. } = session.partition(*key);
             let TopicRef::Name(name) = &**topic else { panic!("by name") };
             (name.clone(), requested.number, requested.offset)

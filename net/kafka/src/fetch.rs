@@ -20,6 +20,8 @@ const PARTITION_HEAD_BYTES: usize = 48;
 const TOPIC_HEAD_BYTES: usize = 22;
 /// The maximum overhead of the response itself.
 const RESPONSE_HEAD_BYTES: usize = 22;
+/// The initial buffer for everything but the records.
+const HEAD_BUFFER_BYTES: usize = 512;
 
 /// A Fetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,7 +213,7 @@ pub struct FetchReply {
 impl FetchReply {
     /// Starts a response with `topics` topics. `session` is 0 without a session.
     pub fn new(header: Header, error: i16, session: i32, topics: usize, throttle_ms: i32) -> FetchReply {
-        let mut out = BytesMut::with_capacity(512);
+        let mut out = BytesMut::with_capacity(HEAD_BUFFER_BYTES);
         put_header(header, &mut out);
         out.put_i32(throttle_ms);
         if header.version >= 7 {
@@ -261,6 +263,13 @@ impl FetchReply {
         }
         self.writer.length(records.iter().map(Bytes::len).sum());
         for run in records {
+            // Copying a small record costs less than splitting the buffer around it.
+            if run.len() <= self.writer.out.capacity() - self.writer.out.len()
+                && run.len() <= HEAD_BUFFER_BYTES
+            {
+                self.writer.out.put_slice(&run);
+                continue;
+            }
             self.seal();
             self.slices.push(run);
         }

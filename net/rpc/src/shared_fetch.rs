@@ -8,14 +8,15 @@ use crate::fetch::{FetchBounds, fetch_deadline, single_result};
 use crate::request::{FetchPart, FetchSource, FetchedPart};
 use crate::router::Router;
 use crate::watched_fetch::Changes;
-use flumen_io::IoBackend;
-use flumen_io::local::{DELIVERIES_PER_STEP, timeout, yield_to_deliveries};
+use flumen_io::local::{DELIVERIES_PER_STEP, Either, Notify, select2, timeout, yield_to_deliveries};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::node::transactions::Isolation;
 use flumen_model::{Offset, RaftGroupId, Result, ShardId};
 use slab::Slab;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -56,9 +57,59 @@ impl ReadKey {
 /// A read in progress, and the clients that wait for it.
 #[derive(Default)]
 struct SharedRead {
-    clients: RefCell<Slab<Rc<Changes>>>,
+    /// Each with the end of its wait.
+    clients: RefCell<Slab<(Mono, Rc<Changes>)>>,
+    /// The earliest of those. One timer for it costs much less than one for each client.
+    next_deadline: Cell<Option<Mono>>,
+    deadline_changed: Notify,
     /// Set only if the read has found records.
     found: OnceCell<FetchedPart>,
+}
+
+impl SharedRead {
+    /// Waits until the read has ended, the deadline has passed, or the client is woken for another reason.
+    async fn wait(&self, client: &Rc<Changes>, deadline: Mono) {
+        let place = self.clients.borrow_mut().insert((deadline, client.clone()));
+        if self.next_deadline.get().is_none_or(|next| deadline < next) {
+            self.next_deadline.set(Some(deadline));
+            self.deadline_changed.notify_all();
+        }
+        client.woken().await;
+        self.clients.borrow_mut().try_remove(place);
+    }
+
+    /// Wakes each client at its deadline, until this future is dropped.
+    async fn run_timer(&self, backend: &impl IoBackend) -> Infallible {
+        loop {
+            let now = backend.now();
+            match self.next_deadline.get() {
+                None => self.deadline_changed.notified().await,
+                Some(next) if next > now => {
+                    let _ = timeout(backend, next.since(now), self.deadline_changed.notified()).await;
+                }
+                Some(_) => self.wake(backend, &self.take_due(now)).await,
+            }
+        }
+    }
+
+    /// Returns the places of the clients whose wait is over, and moves the timer on to the others.
+    fn take_due(&self, now: Mono) -> Vec<usize> {
+        let clients = self.clients.borrow();
+        self.next_deadline.set(clients.iter().map(|(_, (at, _))| *at).filter(|at| *at > now).min());
+        clients.iter().filter(|(_, (at, _))| *at <= now).map(|(place, _)| place).collect()
+    }
+
+    /// Wakes clients in steps. One may have left, and its successor in that place then makes its own request.
+    async fn wake(&self, backend: &impl IoBackend, places: &[usize]) {
+        for step in places.chunks(DELIVERIES_PER_STEP) {
+            for place in step {
+                if let Some((_, client)) = self.clients.borrow().get(*place) {
+                    client.wake();
+                }
+            }
+            yield_to_deliveries(backend).await;
+        }
+    }
 }
 
 /// The fetches of one partition that a core has in flight.
@@ -82,11 +133,8 @@ impl<B: IoBackend> Router<B> {
         let key = ReadKey::of(shard, bounds, part);
         let shared = key.and_then(|key| self.join_read(key, bounds, part));
         if let Some(read) = &shared {
-            let began = self.backend().now();
-            let deadline = fetch_deadline(began, bounds.wait);
-            let place = read.clients.borrow_mut().insert(client.clone());
-            let _ = timeout(self.backend(), deadline.since(began), client.woken()).await;
-            read.clients.borrow_mut().try_remove(place);
+            let deadline = fetch_deadline(self.backend().now(), bounds.wait);
+            read.wait(client, deadline).await;
             // The read may be older than the client's last one, and the ends must never move back.
             let is_current =
                 |found: &&FetchedPart| found.last_stable >= seen[0] && found.high_watermark >= seen[1];
@@ -132,8 +180,8 @@ impl<B: IoBackend> Router<B> {
         read: Rc<SharedRead>,
     ) {
         let SharedFetches { reads, completed } = &self.shared_fetches;
-        let results =
-            self.fetch_from(key.shard, FetchBounds { wait: SHARED_WAIT, ..bounds }, vec![part]).await;
+        let fetch = self.fetch_from(key.shard, FetchBounds { wait: SHARED_WAIT, ..bounds }, vec![part]);
+        let Either::Left(results) = select2(fetch, read.run_timer(self.backend())).await;
         reads.borrow_mut().remove(&key);
         if let Some(found) = single_result(results).ok().filter(|found| !found.records.is_empty()) {
             read.found.get_or_init(|| found);
@@ -143,14 +191,6 @@ impl<B: IoBackend> Router<B> {
         let round = completed.replace(completed.get().wrapping_add(1));
         let first = round.wrapping_mul(DELIVERIES_PER_STEP) % places.len().max(1);
         places.rotate_left(first);
-        for step in places.chunks(DELIVERIES_PER_STEP) {
-            for place in step {
-                // A client that has timed out is gone, and no other has joined since.
-                if let Some(client) = read.clients.borrow().get(*place) {
-                    client.wake();
-                }
-            }
-            yield_to_deliveries(self.backend()).await;
-        }
+        read.wake(self.backend(), &places).await;
     }
 }

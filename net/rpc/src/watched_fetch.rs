@@ -145,6 +145,11 @@ impl<B: IoBackend> WatchedFetches<B> {
         self.shards.iter().filter(|shard| shard.partitions > 0).map(|shard| shard.id)
     }
 
+    /// The shard of a current partition.
+    pub fn shard_of(&self, raft_group: RaftGroupId) -> Option<ShardId> {
+        self.partitions.get(&raft_group).filter(|one| one.key.is_some()).map(|one| self.shards[one.shard].id)
+    }
+
     /// Adds a partition to the following fetches, or changes it.
     pub fn set(&mut self, key: usize, id: ShardId, part: FetchPart) {
         let shard = self.shards.iter().position(|shard| shard.id == id).unwrap_or_else(|| {

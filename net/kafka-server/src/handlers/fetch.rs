@@ -42,13 +42,16 @@ pub(crate) async fn fetch<B: IoBackend>(
     header: Header,
     body: &[u8],
 ) -> Result<Vec<Bytes>> {
-    let request = FetchRequest::read_over(header, body, context.server.spare_fetches.take())?;
+    let mut request = FetchRequest::read_over(header, body, context.server.spare_fetches.take())?;
     let (mut session, mut memory) =
         sessions.fetch.take().unwrap_or_else(|| (Box::default(), context.server.session_reservation()));
     let mut routes = sessions.fetch_routes.take().unwrap_or_else(|| FetchRoutes::new(context));
     if let Err(code) = enter_session(context, &mut session, &mut memory, header.version, &request) {
         return Ok(FetchReply::new(header, code, 0, 0, 0).finish(&[]));
     }
+    // The session has the partitions now, so the next request can use their memory while this one waits.
+    let entries = request.topics.iter().map(|topic| 1 + topic.partitions.capacity()).sum();
+    context.server.spare_fetches.put(std::mem::take(&mut request.topics), entries);
     let response = if let Some(throttle_ms) = context.throttle_before_fetch() {
         // Clients take an empty response to a full fetch to mean that no session was created.
         if request.session == SessionMode::Create {
@@ -82,8 +85,6 @@ pub(crate) async fn fetch<B: IoBackend>(
     let are_kept = routes.reserve(context, if session.id() == 0 { session.bytes() } else { 0 });
     sessions.fetch_routes.set(are_kept.then_some(routes));
     sessions.fetch.set((are_kept || session.id() != 0).then_some((session, memory)));
-    let entries = request.topics.iter().map(|topic| 1 + topic.partitions.capacity()).sum();
-    context.server.spare_fetches.put(request.topics, entries);
     Ok(response)
 }
 

@@ -1,5 +1,5 @@
-//! The shard of each partition that a connection fetches. A route lasts until the client changes its
-//! partition, the partition fails, or the metadata or the client's rights change.
+//! The shard of each partition that a connection fetches. A route lasts until the partition fails,
+//! or the metadata or the client's rights change.
 
 use super::Responses;
 use crate::budget::Reservation;
@@ -60,14 +60,18 @@ impl<B: IoBackend> FetchRoutes<B> {
         let is_stale = std::mem::replace(&mut self.valid_for, versions) != versions || versions.is_none();
         let mut last_topic = None;
         session.take_changed(is_stale, |key, one| {
-            last_topic.take_if(|(named, _)| *named != Arc::as_ptr(&one.topic));
-            let (_, topic) = last_topic.get_or_insert_with(|| {
-                (Arc::as_ptr(&one.topic), context.authorized_topic(Api::Fetch, &one.topic))
-            });
-            let route = topic.as_ref().map_err(|code| *code).and_then(|topic| {
-                let placed = partition(topic, one.requested.number)?;
-                let shard = context.shard_of(placed)?;
-                let raft_group = placed.raft_group;
+            let place = || {
+                last_topic.take_if(|(named, _)| *named != Arc::as_ptr(&one.topic));
+                let (_, topic) = last_topic.get_or_insert_with(|| {
+                    (Arc::as_ptr(&one.topic), context.authorized_topic(Api::Fetch, &one.topic))
+                });
+                let placed = partition(topic.as_ref().map_err(|code| *code)?, one.requested.number)?;
+                Ok((context.shard_of(placed)?, placed.raft_group))
+            };
+            // A consumer that has only advanced its offset keeps its route.
+            let kept = one.route.filter(|_| !is_stale && one.sent.is_some());
+            let kept = kept.and_then(|raft_group| Some((self.watched.shard_of(raft_group)?, raft_group)));
+            let route = kept.map(Ok).unwrap_or_else(place).and_then(|(shard, raft_group)| {
                 let part = FetchPart {
                     raft_group,
                     leader_epoch: known_epoch(one.requested.leader_epoch),
