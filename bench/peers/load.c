@@ -19,7 +19,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { PATIENCE_SECONDS = 30, RECORD_BYTES_MAX = 65536, READ_BATCH = 1000, IN_A_ROW = 100 };
+enum { PATIENCE_SECONDS = 30, RECORD_BYTES_MAX = 65536, READ_BATCH = 1000, IN_A_ROW = 100, CROWD_WARM_UP_SECONDS = 3 };
 static const int64_t SECOND = 1000000000;
 
 static char record[RECORD_BYTES_MAX];
@@ -77,6 +77,20 @@ static void apply_settings_file(rd_kafka_conf_t *settings) {
     fclose(file);
 }
 
+/* What each response is delayed by, like one from a distant broker. */
+static long response_delay_ms;
+
+static rd_kafka_resp_err_t delay_response(rd_kafka_t *client, int socket, const char *broker, int32_t broker_id, int16_t api,
+                                          int16_t version, int32_t correlation_id, size_t bytes, int64_t round_trip,
+                                          rd_kafka_resp_err_t error, void *unused) {
+    usleep(response_delay_ms * 1000);
+    return RD_KAFKA_RESP_ERR_NO_ERROR;
+}
+
+static rd_kafka_resp_err_t add_delay(rd_kafka_t *client, const rd_kafka_conf_t *settings, void *unused, char *error, size_t size) {
+    return rd_kafka_interceptor_add_on_response_received(client, "delay", delay_response, NULL);
+}
+
 /* A client with librdkafka's defaults but for the given names and values, which end with NULL. */
 static rd_kafka_t *client(rd_kafka_type_t type, const char *address, ...) {
     char error[512];
@@ -91,6 +105,7 @@ static rd_kafka_t *client(rd_kafka_type_t type, const char *address, ...) {
         value = name ? va_arg(changed, const char *) : NULL;
     }
     if (type == RD_KAFKA_PRODUCER) rd_kafka_conf_set_dr_msg_cb(settings, on_delivery);
+    if (response_delay_ms) rd_kafka_conf_interceptor_add_on_new(settings, "delay", add_delay, NULL);
     rd_kafka_t *made = rd_kafka_new(type, settings, error, sizeof error);
     if (!made) die("%s", error);
     return made;
@@ -219,8 +234,11 @@ static void bulk(const char *address, const char *name, size_t bytes, int second
 }
 
 /* All that bulk wrote. The time begins with the first records. */
-static void read_back(const char *address, const char *name, int partitions, long records) {
-    rd_kafka_t *consumer = client(RD_KAFKA_CONSUMER, address, "group.id", "reader", NULL);
+static void read_back(const char *address, const char *name, int partitions, long records, long delay_ms) {
+    response_delay_ms = delay_ms;
+    /* One large response fills the default queue, and the client would then stop fetching for a second. */
+    rd_kafka_t *consumer = client(RD_KAFKA_CONSUMER, address, "group.id", "reader",
+                                  delay_ms ? "queued.max.messages.kbytes" : NULL, "1000000", "queued.min.messages", "1000000", NULL);
     rd_kafka_topic_partition_list_t *places = rd_kafka_topic_partition_list_new(partitions);
     for (int at = 0; at < partitions; at++) rd_kafka_topic_partition_list_add(places, name, at)->offset = 0;
     rd_kafka_poll_set_consumer(consumer);
@@ -247,8 +265,13 @@ static void read_back(const char *address, const char *name, int partitions, lon
 }
 
 static void *take_reports(void *producer) {
-    for (;;) rd_kafka_poll(producer, 100);
+    for (;;) rd_kafka_poll(producer, PATIENCE_SECONDS * 1000);
     return NULL;
+}
+
+static void sleep_until(int64_t due) {
+    struct timespec wake = {due / SECOND, due % SECOND};
+    while (now() < due) clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &wake, NULL);
 }
 
 /* Records at a steady rate, whatever the broker does; latency counts from when a record was due. */
@@ -268,14 +291,88 @@ static void open_loop(const char *address, const char *name, int partitions, siz
     int64_t began = now();
     for (long at = 0; at < count; at++) {
         int64_t due = began + at * SECOND / rate;
-        struct timespec wake = {due / SECOND, due % SECOND};
-        while (now() < due) clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &wake, NULL);
+        sleep_until(due);
         times[at] = due;
         produce(topic, producer, at % partitions, bytes, &times[at]);
     }
     await(producer, warm + count);
     if (delivered != warm + count) die("%ld of %ld records were acked", delivered - warm, count);
     print_latency(count, (now() - began) / 1e9);
+}
+
+static void wait_until_delivered(long count) {
+    for (int64_t until = now() + 4 * PATIENCE_SECONDS * SECOND; delivered < count; usleep(1000))
+        if (failed || now() > until) die("%ld of %ld records arrived", delivered, count);
+}
+
+/* For each offset of the feed, the subscribers that have not received it yet. */
+static atomic_int *subscribers_left;
+
+static void *subscribe(void *topic) {
+    if (rd_kafka_consume_start(topic, 0, 0)) die("failed to subscribe: %s", rd_kafka_err2str(rd_kafka_last_error()));
+    for (;;) {
+        rd_kafka_message_t *message = rd_kafka_consume(topic, 0, PATIENCE_SECONDS * 1000);
+        if (!message) continue;
+        if (message->err) die("%s", rd_kafka_message_errstr(message));
+        if (atomic_fetch_sub(&subscribers_left[message->offset], 1) == 1) {
+            times[message->offset] = now() - times[message->offset];
+            atomic_fetch_add(&delivered, 1);
+        }
+        rd_kafka_message_destroy(message);
+    }
+    return NULL;
+}
+
+/* A steady rate to one empty partition. Latency counts from when a record was due until its last subscriber has it. */
+static void feed(const char *address, const char *name, int subscribers, size_t bytes, int rate, int seconds) {
+    long warm = (long)rate * CROWD_WARM_UP_SECONDS, count = (long)rate * seconds;
+    times = calloc(1 + warm + count, sizeof *times);
+    subscribers_left = calloc(1 + warm + count, sizeof *subscribers_left);
+    for (long at = 0; at <= warm + count; at++) subscribers_left[at] = subscribers;
+    for (int at = 0; at < subscribers; at++) {
+        pthread_t thread;
+        rd_kafka_topic_t *topic = rd_kafka_topic_new(client(RD_KAFKA_CONSUMER, address, NULL), name, NULL);
+        if (pthread_create(&thread, NULL, subscribe, topic)) die("failed to start a thread; raise `ulimit -u`");
+    }
+    /* It is never polled, so only the subscribers count deliveries. */
+    rd_kafka_t *producer = client(RD_KAFKA_PRODUCER, address, "linger.ms", "0", "socket.nagle.disable", "true", NULL);
+    rd_kafka_topic_t *topic = rd_kafka_topic_new(producer, name, NULL);
+    produce(topic, producer, 0, bytes, NULL);
+    wait_until_delivered(1);
+    int64_t began = now();
+    for (long at = 1; at <= warm + count; at++) {
+        if (at == 1 + warm) begin();
+        sleep_until(times[at] = began + at * SECOND / rate);
+        produce(topic, producer, 0, bytes, NULL);
+    }
+    wait_until_delivered(1 + warm + count);
+    times += 1 + warm;
+    print_latency(count, seconds);
+}
+
+/* Idempotent producers that each send one record a second, evenly spaced. Latency counts from when a record was due. */
+static void fleet(const char *address, const char *name, int producers, int partitions, size_t bytes, int seconds) {
+    long warm = (long)producers * CROWD_WARM_UP_SECONDS, count = (long)producers * seconds;
+    times = calloc(warm + count, sizeof *times);
+    rd_kafka_t **clients = calloc(producers, sizeof *clients);
+    rd_kafka_topic_t **topics = calloc(producers, sizeof *topics);
+    for (int at = 0; at < producers; at++) {
+        pthread_t thread;
+        clients[at] = client(RD_KAFKA_PRODUCER, address, "linger.ms", "0", "enable.idempotence", "true", NULL);
+        topics[at] = rd_kafka_topic_new(clients[at], name, NULL);
+        if (pthread_create(&thread, NULL, take_reports, clients[at])) die("failed to start a thread; raise `ulimit -u`");
+        produce(topics[at], clients[at], at % partitions, bytes, NULL);
+    }
+    wait_until_delivered(producers);
+    int64_t began = now();
+    for (long at = 0; at < warm + count; at++) {
+        if (at == warm) begin();
+        sleep_until(times[at] = began + at * SECOND / producers);
+        produce(topics[at % producers], clients[at % producers], at % producers % partitions, bytes, &times[at]);
+    }
+    wait_until_delivered(producers + warm + count);
+    times += warm;
+    print_latency(count, seconds);
 }
 
 /* Groups whose members hold a partition each, and have nothing to read. */
@@ -400,8 +497,7 @@ static void probe(const char *address, const char *name, int partitions, size_t 
     for (struct pollfd input = {.fd = 0, .events = POLLIN}; !poll(&input, 1, 0); count++) {
         if (count == (long)rate * SECONDS_MAX) die("the probe was not stopped within %d s", SECONDS_MAX);
         int64_t due = began + count * SECOND / rate;
-        struct timespec wake = {due / SECOND, due % SECOND};
-        while (now() < due) clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &wake, NULL);
+        sleep_until(due);
         times[count] = due;
         produce(topic, producer, count % partitions, bytes, &times[count]);
     }
@@ -461,8 +557,10 @@ int main(int count, char **words) {
     else if (!strcmp(verb, "delete")) drop(address, topic);
     else if (!strcmp(verb, "single")) single(address, topic, number[0], number[1]);
     else if (!strcmp(verb, "bulk")) bulk(address, topic, number[0], number[1], number[2]);
-    else if (!strcmp(verb, "read")) read_back(address, topic, number[0], number[1]);
+    else if (!strcmp(verb, "read")) read_back(address, topic, number[0], number[1], number[2]);
     else if (!strcmp(verb, "open")) open_loop(address, topic, number[0], number[1], number[2], number[3]);
+    else if (!strcmp(verb, "feed")) feed(address, topic, number[0], number[1], number[2], number[3]);
+    else if (!strcmp(verb, "fleet")) fleet(address, topic, number[0], number[1], number[2], number[3]);
     else if (!strcmp(verb, "idle")) idle(address, topic, number[0], number[1], number[2]);
     else if (!strcmp(verb, "configure")) configure(address, topic, words + 4);
     else if (!strcmp(verb, "keyed") && count == 8) keyed(address, topic, number[0], number[1], number[2], words[7]);
@@ -470,7 +568,7 @@ int main(int count, char **words) {
     else if (!strcmp(verb, "probe")) probe(address, topic, number[0], number[1], number[2]);
     else if (!strcmp(verb, "update")) update(address, topic, number[0], number[1], number[2]);
     else if (!strcmp(verb, "follow")) follow(address, topic, number[0], number[1]);
-    else die("use: load ADDRESS create|delete|single|bulk|read|open|idle|configure|keyed|count|probe|update|follow TOPIC [ARGUMENT...]");
+    else die("use: load ADDRESS create|delete|single|bulk|read|open|feed|fleet|idle|configure|keyed|count|probe|update|follow TOPIC [ARGUMENT...]");
     /* What the client still holds goes with the process. */
     fflush(stdout);
     _Exit(0);

@@ -19,6 +19,8 @@ from table import Figure
 
 RECORD_BYTES = 256
 IDLE_SECONDS = 15
+# Each client has four or five threads, so larger crowds would measure the client machine.
+SUBSCRIBERS, FEED_RATE, DEVICES, CROWD_SECONDS = 1000, 5, 2000, 10
 # Longer than Kafka's controller waits for a broker, 9 s; and what one needs to be back.
 DEAD_SECONDS, RETURN_SECONDS = 14, 12
 # `flumen bench floor` measures two floors, each for this long.
@@ -185,6 +187,39 @@ def idle(load: Load, options: Namespace) -> Figures:
     yield Figure("2,000 idle consumers in 200 groups: % of a core", itself=3, bare=1.5), percent
 
 
+def fan_out(load: Load, options: Namespace) -> Figures:
+    """One partition with many subscribers, each a client with its own connection."""
+    if isinstance(load.broker, Bare):
+        return
+    with load.topic(1) as topic:
+        found = load("feed", topic, SUBSCRIBERS, RECORD_BYTES, FEED_RATE, CROWD_SECONDS)
+    name = f"{SUBSCRIBERS:,} subscribers, {FEED_RATE}/s"
+    yield Figure(f"{name}: to the last subscriber, p50, ms"), found["p50_us"] / 1e3
+    yield Figure(f"{name}: to the last subscriber, p99, ms", 0.5), found["p99_us"] / 1e3
+    yield Figure(f"{name}: broker's CPU a delivery, µs", 0.25), found["cpu_seconds"] / found["records"] / SUBSCRIBERS * 1e6
+
+
+def fleet(load: Load, options: Namespace) -> Figures:
+    """Many idempotent producers, each a client that sends one record a second."""
+    if isinstance(load.broker, Bare):
+        return
+    with load.topic(8) as topic:
+        found = load("fleet", topic, DEVICES, 8, RECORD_BYTES, CROWD_SECONDS)
+    yield Figure(f"{DEVICES:,} producers: ack p50, ms"), found["p50_us"] / 1e3
+    yield Figure(f"{DEVICES:,} producers: ack p99, ms"), found["p99_us"] / 1e3
+    yield Figure(f"{DEVICES:,} producers: broker's CPU a record, µs", 0.25), found["cpu_seconds"] / found["records"] * 1e6
+
+
+def distant(load: Load, options: Namespace) -> Figures:
+    """A backlog of 16 partitions, for a consumer whose every response takes 20 ms longer."""
+    if isinstance(load.broker, Bare):
+        return
+    with load.topic(16) as topic:
+        sent = load("bulk", topic, 1024, 3, 150_000)
+        read = load("read", topic, 16, sent["records"], 20)
+    yield Figure("16 × 1024 B, 20 ms a request: read back, records/s", 1.0, more_is_better=True), read["records"] / read["seconds"]
+
+
 def killed(load: Load, options: Namespace) -> Figures:
     """One of three brokers dies under a light load: the latest acks are those of records that were due just then."""
     with load.topic(100) as topic:
@@ -212,5 +247,8 @@ PARTS = {
     "catch-up": [Part(catch_up)],
     "many": [Part(many)],
     "idle": [Part(idle, once=True)],
+    "fan-out": [Part(fan_out)],
+    "fleet": [Part(fleet)],
+    "distant": [Part(distant)],
     "killed": [Part(killed)],
 }

@@ -50,9 +50,9 @@ def spread(rounds):
 
 
 def ratio(figure, wanted, ours, theirs):
-    """The median of the ratios within each round."""
-    ratios = [ours[round] / theirs[round] for round in ours.keys() & theirs.keys() if theirs[round]]
-    return short(median(ratios)) + figure.verdict(median(ratios), wanted) if ratios else "–"
+    """The median of the ratios within each round, and their spread."""
+    ratios = {round: ours[round] / theirs[round] for round in ours.keys() & theirs.keys() if theirs[round]}
+    return spread(ratios) + figure.verdict(median(ratios.values()), wanted) if ratios else "–"
 
 
 def rows(results: Results, columns: list[str], ratios: Ratios) -> Iterator[list[str]]:

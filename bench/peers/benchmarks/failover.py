@@ -4,8 +4,9 @@
   kill      SIGKILL
   freeze    SIGSTOP, which looks like a dead machine: its connections stay open
 
-Each client runs with its defaults, and with short timeouts. It sends 60 records a second to 6 partitions, open loop with
-acks=all. Each fault gets new brokers, and the rounds rotate the faulty one. A latency of --frozen seconds means that the
+Each client runs with its defaults, and with short timeouts; librdkafka also with idempotence. It sends 60 records a second to
+6 partitions, open loop with acks=all.
+Each fault gets new brokers, and the rounds rotate the faulty one. A latency of --frozen seconds means that the
 client recovered only when the broker did.
 
 Set FLUMEN to a flumen binary to skip the build. The benchmark needs a JDK, Maven, librdkafka and the whole machine."""
@@ -26,7 +27,7 @@ from brokers import Brokers
 from lineup import clients, cluster, parse
 from parts import DEAD_SECONDS, RECORD_BYTES, Figures
 from rounds import measure
-from table import Figure, Results, text
+from table import CACHED, FLUMEN, Figure, Results, text
 
 NODES, PARTITIONS, RATE, RETURN_SECONDS = 3, 6, 60, 20
 FAULTS = ["restart", "kill", "freeze"]
@@ -60,7 +61,10 @@ def run(name: str, fault: str, faulty: Iterator[int], options: argparse.Namespac
         with contextlib.ExitStack() as probes:
             samples = {}
             for client, program in clients(options).items():
-                for label, settings in (client, ""), (f"{client} with short timeouts", SHORT_TIMEOUTS[client]):
+                variants = {client: "", f"{client} with short timeouts": SHORT_TIMEOUTS[client]}
+                if client == "librdkafka":
+                    variants["librdkafka with idempotence"] = "enable.idempotence=true"
+                for label, settings in variants.items():
                     Path(data, label).write_text("\n".join(["log_level=0", *settings.split()]))
                     command = ["env", f"LOAD_SETTINGS={data}/{label}", *program, load.broker.address]
                     samples[label] = probes.enter_context(sampling(*command, "probe", "orders", PARTITIONS, RECORD_BYTES, RATE))
@@ -83,4 +87,5 @@ def main() -> None:
     for fault in options.only:
         turns = {name: functools.partial(run, name, fault, itertools.cycle(range(NODES)), options) for name in options.brokers}
         measure(results, turns, options.rounds)
-    print(f"{text(results, options.brokers, {})}\nmedian (minimum–maximum) of the rounds; {os.cpu_count()} CPUs")
+    ratios = {"Flumen ÷ Kafka": (FLUMEN, CACHED)} if {FLUMEN, CACHED} <= set(options.brokers) else {}
+    print(f"{text(results, options.brokers, ratios)}\nmedian (minimum–maximum) of the rounds; {os.cpu_count()} CPUs")
