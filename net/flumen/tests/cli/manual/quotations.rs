@@ -44,14 +44,11 @@ fn the_readme_has_measured_results_and_only_clear_wins_are_bold() {
     let results: Vec<_> = rows(section(&readme, "Performance")).skip(1).collect();
     assert!(results.len() >= 5);
     for row in results {
-        let [.., measure, kafka, ours] = row[..] else { panic!("too few cells: {row:?}") };
-        assert!(measured.contains(&format!("| {kafka} | {ours} |").replace('*', "")), "{row:?}");
-        let higher_is_better = measure.ends_with("/s)");
-        for (cell, other) in [(kafka, ours), (ours, kafka)] {
-            let [low, high] = range(cell);
-            let [other_low, other_high] = range(other);
-            let wins = if higher_is_better { low > other_high } else { high < other_low };
-            assert_eq!(cell.starts_with("**"), wins, "{row:?}");
-        }
+        let [.., measure, kafka, ours, ratio] = row[..] else { panic!("too few cells: {row:?}") };
+        assert!(measured.contains(&format!("| {kafka} | {ours} | {ratio} |").replace('*', "")), "{row:?}");
+        let [low, high] = range(ratio);
+        let [we_win, kafka_wins] =
+            if measure.ends_with("/s)") { [low > 1.0, high < 1.0] } else { [high < 1.0, low > 1.0] };
+        assert_eq!([ours, kafka].map(|cell| cell.starts_with("**")), [we_win, kafka_wins], "{row:?}");
     }
 }
