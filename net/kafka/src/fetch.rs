@@ -1,5 +1,5 @@
 //! A hand-written codec for Fetch (`FetchRequest.json`, `FetchResponse.json`, versions 4 to 18). The response
-//! is a list of slices that references the log's buffers without copying.
+//! is a list of slices that references the log's buffers, and copies only very small records.
 
 use crate::leader::{CurrentLeader, Endpoint};
 use crate::reader::Reader;

@@ -119,7 +119,7 @@ fn a_fetch_request_decodes_in_every_version() {
 fn a_fetch_response_decodes_in_every_version_and_does_not_copy_records() {
     for header in headers(Api::Fetch) {
         let version = header.version;
-        let run = Bytes::from(vec![7; 300]);
+        let run = Bytes::from(vec![7; 600]);
         let mut reply = FetchReply::new(header, 0, 0, 1, 250);
         reply.topic(&named(version), 2);
         let part = FetchPartitionResult {
@@ -150,7 +150,7 @@ fn a_fetch_response_decodes_in_every_version_and_does_not_copy_records() {
         assert!(response.is_empty(), "{version}");
         assert_eq!(read.throttle_time_ms, 250);
         let parts = &read.responses[0].partitions;
-        assert_eq!(parts[0].records.as_ref().unwrap()[..], [7; 600]);
+        assert_eq!(parts[0].records.as_ref().unwrap()[..], [7; 1200]);
         assert_eq!((parts[0].high_watermark, parts[0].last_stable_offset), (90, 80));
         let aborted = parts[0].aborted_transactions.iter().flatten();
         assert_eq!(Vec::from_iter(aborted.map(|one| (one.producer_id.0, one.first_offset))), [(7, 5)]);
