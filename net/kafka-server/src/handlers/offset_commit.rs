@@ -32,6 +32,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Partition = (TopicId, PartitionNumber);
 
+/// KafkaJS commits this to reset a group to the start. Kafka stores it, and clients resolve it when they read.
+const EARLIEST: i64 = -2;
+
+/// What a request does to a partition's committed offset.
+enum Commit {
+    Offset(Entry),
+    Clear,
+    LogStart,
+}
+
 pub(super) async fn commit_offsets<B: IoBackend>(
     context: &RequestContext<B>,
     request: OffsetCommitRequest,
@@ -49,7 +59,13 @@ pub(super) async fn commit_offsets<B: IoBackend>(
             known.and_then(|()| view.topic(topic.name.as_str()).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION));
         let partitions = topic.partitions.into_iter().map(|part| {
             let taken = known.and_then(|topic| entry(topic, &part));
-            let taken = taken.map(|(partition, entry)| latest.insert(partition, entry));
+            let taken = taken.map(|(partition, entry)| {
+                let commit = entry.map_or(Commit::Clear, Commit::Offset);
+                // A queue's missing offset already means its first job.
+                let is_rewind =
+                    part.committed_offset == EARLIEST && known.is_ok_and(|topic| !topic.settings.is_queue());
+                latest.insert(partition, if is_rewind { Commit::LogStart } else { commit })
+            });
             OffsetCommitResponsePartition::default()
                 .with_partition_index(part.partition_index)
                 .with_error_code(taken.err().unwrap_or(codes::NONE))
@@ -60,18 +76,25 @@ pub(super) async fn commit_offsets<B: IoBackend>(
     if authorized.is_err() {
         return OffsetCommitResponse::default().with_topics(topics);
     }
-    let cleared: Vec<_> = latest.iter().filter(|(_, entry)| entry.is_none()).map(|(key, _)| *key).collect();
+    let (mut offsets, mut cleared, mut rewound) = (Vec::new(), Vec::new(), Vec::new());
+    for (partition, commit) in latest {
+        match commit {
+            Commit::Offset(entry) => offsets.push(entry),
+            Commit::Clear => cleared.push(partition),
+            Commit::LogStart => rewound.push(partition),
+        }
+    }
     let commit = CommitOffsets {
         group: request.group_id.as_str().to_owned(),
         generation: request.generation_id_or_member_epoch,
         member: request.member_id.as_str().to_owned(),
         instance: request.group_instance_id.map(|instance| instance.as_str().to_owned()),
         is_native: false,
-        offsets: latest.into_values().flatten().collect(),
+        offsets,
     };
-    let committed = match cleared.is_empty() {
+    let committed = match cleared.is_empty() && rewound.is_empty() {
         true => context.router().call_coordinator(commit).await,
-        false => Box::pin(clear_offsets(context, &view, commit, cleared)).await,
+        false => Box::pin(commit_with_resets(context, &view, commit, cleared, rewound)).await,
     };
     if let Err(error) = committed {
         let code = match error.code {
@@ -85,22 +108,28 @@ pub(super) async fn commit_offsets<B: IoBackend>(
     OffsetCommitResponse::default().with_topics(topics)
 }
 
-/// Commits some offsets and clears others.
+/// Commits some offsets, clears others, and sets those in `rewound` to the log start offset.
 ///
 /// A queue's own group reports a missing offset as 0. A member that clears its offset because it is out
 /// of range would do so forever, so its offset is set to the log start offset instead.
-async fn clear_offsets<B: IoBackend>(
+async fn commit_with_resets<B: IoBackend>(
     context: &RequestContext<B>,
     view: &MetadataView,
     mut commit: CommitOffsets,
     mut cleared: Vec<Partition>,
+    mut rewound: Vec<Partition>,
 ) -> Result<()> {
     let queue = view.topic(&commit.group).filter(|topic| topic.settings.is_queue());
     if let Some(queue) = queue.filter(|_| !commit.member.is_empty()) {
-        for (topic, partition) in cleared.extract_if(.., |(topic, _)| *topic == queue.id) {
-            let offset = log_start(context, view, queue, partition).await?;
-            commit.offsets.push(Entry { topic, partition, offset, leader_epoch: -1, metadata: "".into() });
-        }
+        rewound.extend(cleared.extract_if(.., |(topic, _)| *topic == queue.id));
+    }
+    for (topic, partition) in rewound {
+        let known = view.topic_by_id(topic).expect("the partitions were looked up in this view");
+        let offset = log_start(context, view, known, partition).await?;
+        commit.offsets.push(Entry { topic, partition, offset, leader_epoch: -1, metadata: "".into() });
+    }
+    if cleared.is_empty() {
+        return context.router().call_coordinator(commit).await;
     }
     match context.router().call_coordinator(ClearOffsets { commit: commit.clone(), cleared }).await {
         // A coordinator of an older release cannot clear offsets. Commit the others anyway.

@@ -81,6 +81,7 @@ async fn create_topic_result<B: IoBackend>(
 ) -> CreatableTopicResult {
     let result = CreatableTopicResult::default()
         .with_name(requested.name.clone())
+        .with_error_message(None)
         .with_num_partitions(-1)
         .with_replication_factor(-1);
     let (partitions, replicas) = match create_topic(context, &requested, validate_only).await {
@@ -263,7 +264,8 @@ async fn grow<B: IoBackend>(
     requested: CreatePartitionsTopic,
     validate_only: bool,
 ) -> CreatePartitionsTopicResult {
-    let result = CreatePartitionsTopicResult::default().with_name(requested.name.clone());
+    let result =
+        CreatePartitionsTopicResult::default().with_name(requested.name.clone()).with_error_message(None);
     if let denied @ Err(_) = context.authorize_topic(Api::CreatePartitions, &requested.name) {
         let (code, message) = outcome(Api::CreatePartitions, &denied);
         return result.with_error_code(code).with_error_message(message);

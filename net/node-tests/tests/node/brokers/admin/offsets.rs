@@ -55,11 +55,11 @@ fn a_negative_commit_clears_the_offset_under_the_same_fencing_as_any_commit() {
         three.make(topic("orders", 2, 3, &[])).await;
         for id in 1..=3 {
             let client = three.client(id).await;
-            assert_eq!(commit(&client, None, &[(0, -2)]).await, [0], "also of a new group");
+            assert_eq!(commit(&client, None, &[(0, -1)]).await, [0], "also of a new group");
             assert_eq!(commit(&client, None, &[(0, 5), (1, 5)]).await, [0, 0]);
             assert_eq!(commit(&client, None, &[(0, -1), (1, 6)]).await, [0, 0]);
             assert_eq!(committed(&client, &[0, 1]).await, [-1, 6]);
-            assert_eq!(commit(&client, None, &[(0, -1), (0, 7), (1, 8), (1, -2)]).await, [0; 4]);
+            assert_eq!(commit(&client, None, &[(0, -1), (0, 7), (1, 8), (1, -3)]).await, [0; 4]);
             assert_eq!(committed(&client, &[0, 1]).await, [7, -1], "the later entry counts");
         }
         let client = three.client(1).await;
@@ -68,8 +68,28 @@ fn a_negative_commit_clears_the_offset_under_the_same_fencing_as_any_commit() {
             assert_ne!(commit(&client, fenced, &[(0, -1)]).await, [0]);
         }
         assert_eq!(committed(&client, &[0, 0]).await, [7, 7]);
-        assert_eq!(commit(&client, Some(epoch), &[(0, -2)]).await, [0]);
+        assert_eq!(commit(&client, Some(epoch), &[(0, -1)]).await, [0]);
         assert_eq!(committed(&client, &[0]).await, [-1]);
+    });
+}
+
+#[test]
+fn a_reset_to_earliest_commits_the_log_start_offset() {
+    on_three(34, |three| async move {
+        three.make(topic("orders", 2, 3, &[])).await;
+        let leader = three.leader("orders").await;
+        let at_leader = three.client(leader).await;
+        let request = produce_of("orders", 0, -1, batch(&["a", "b", "c"]));
+        at_leader.call_version::<ProduceResponse>(Api::Produce, 12, &request).await;
+        let before = DeleteRecordsPartition::default().with_offset(1);
+        let before = DeleteRecordsTopic::default().with_name(name("orders")).with_partitions(vec![before]);
+        let request = DeleteRecordsRequest::default().with_topics(vec![before]);
+        at_leader.call::<DeleteRecordsResponse>(Api::DeleteRecords, &request).await;
+
+        let client = three.client(1 + leader % 3).await;
+        assert_eq!(commit(&client, None, &[(0, 3), (1, 3)]).await, [0, 0]);
+        assert_eq!(commit(&client, None, &[(0, -2), (1, -2)]).await, [0, 0]);
+        assert_eq!(committed(&client, &[0, 1]).await, [1, 0]);
     });
 }
 
