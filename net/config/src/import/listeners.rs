@@ -7,6 +7,7 @@ use flumen_access::{ANONYMOUS_LOGIN, CERTIFICATE_LOGIN, SecurityProtocol};
 use flumen_model::security::ANONYMOUS;
 use flumen_sasl::Mechanism;
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 const LISTENERS_MAX: usize = 64;
 
@@ -14,6 +15,8 @@ struct Listener {
     /// In lower case.
     name: String,
     address: String,
+    /// Kafka binds a host name, which a node cannot. `address` has all interfaces instead.
+    has_host_name: bool,
     protocol: SecurityProtocol,
     methods: Vec<&'static str>,
 }
@@ -46,17 +49,21 @@ impl Listener {
     fn parse(properties: &Properties, entry: &str) -> Result<Listener, &'static str> {
         const MALFORMED: &str = "it is not NAME://HOST:PORT";
         let (name, address) = entry.split_once(':').ok_or(MALFORMED)?;
-        let address = match host_and_port(address).ok_or(MALFORMED)? {
-            ("", port) => format!("0.0.0.0:{port}"),
-            ("localhost", port) => format!("127.0.0.1:{port}"),
-            (host, port) => format!("{host}:{port}"),
+        let (host, port) = host_and_port(address).ok_or(MALFORMED)?;
+        let has_host_name =
+            !matches!(host, "" | "localhost") && !host.contains(':') && host.parse::<Ipv4Addr>().is_err();
+        let address = match host {
+            "localhost" => format!("127.0.0.1:{port}"),
+            _ if host.is_empty() || has_host_name => format!("0.0.0.0:{port}"),
+            _ => format!("{host}:{port}"),
         };
         let protocol = SecurityProtocol::from_name(
             entry_of(properties, "listener.security.protocol.map", name).unwrap_or(name),
         )
         .filter(|protocol| *protocol != SecurityProtocol::Auto)
         .ok_or("listener.security.protocol.map has no protocol for it")?;
-        let mut listener = Listener { name: name.to_lowercase(), address, protocol, methods: Vec::new() };
+        let mut listener =
+            Listener { name: name.to_lowercase(), address, has_host_name, protocol, methods: Vec::new() };
         listener.methods = listener.read_methods(properties)?;
         Ok(listener)
     }
@@ -146,6 +153,11 @@ impl Listeners {
             draft.note(NoteKind::Step, "listeners", "no listener for clients remains; set kafka");
             return all;
         }
+        if all.0.iter().any(|one| one.has_host_name) {
+            let text = "a node binds no host name, so kafka has 0.0.0.0 instead; to listen on one interface only, \
+                put its IP address there";
+            draft.note(NoteKind::Step, "listeners", text);
+        }
         draft.set_list("kafka", all.0.iter().map(|one| one.address.clone()));
         draft.set_list("kafka_advertised", all.0.iter().map(|one| one.advertised(properties)));
         all.note_inter_broker_listener(properties, draft);
@@ -180,7 +192,7 @@ impl Listeners {
         draft.set_list("kafka_login_methods", self.0.iter().map(|one| one.methods.join("+")));
         draft.note(NoteKind::Step, "security", "copy the node's folder from `flumen security init` there");
         let acls = match has_authorizer {
-            true => "copy them with `flumen mirror create --acls`",
+            true => "copy them with `flumen mirror create --follow-acls`",
             false => "Kafka checks none, but Flumen denies what no ACL allows; run `flumen acl add`",
         };
         draft.note(NoteKind::Step, "ACLs", acls);

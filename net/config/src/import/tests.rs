@@ -146,3 +146,25 @@ proptest::proptest! {
         }
     }
 }
+
+#[test]
+fn host_names_and_broker_ids_give_files_that_form_a_cluster() {
+    for broker in 0..3 {
+        let toml = import(&format!("broker.id={broker}\nlisteners=PLAINTEXT://b{broker}.example:9092")).toml;
+        let members = "1=127.0.0.1:9700,2=127.0.0.1:9701,3=127.0.0.1:9702";
+        let whole = format!("peer = \"127.0.0.1:970{broker}\"\ninitial_cluster = \"{members}\"\n{toml}");
+        let config = LoadedConfig::from_text("file", &whole, &[]).unwrap().config;
+        assert_eq!(config.number().map(|node| node.0), Some(broker + 1));
+        assert!(
+            toml.contains(&format!("b{broker}.example:9092")) && toml.contains("binds no host name"),
+            "{toml}"
+        );
+    }
+}
+
+#[test]
+fn one_replica_by_default_gets_a_note() {
+    let has_note =
+        |factor| import(&format!("default.replication.factor={factor}")).toml.contains("one replica");
+    assert_eq!([1, 3].map(has_note), [true, false]);
+}
