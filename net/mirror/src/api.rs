@@ -113,7 +113,7 @@ pub struct MirrorEdit {
 }
 
 /// Where a comparison continues.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifyPosition {
     /// The topic.
     pub topic: String,
@@ -131,6 +131,10 @@ pub struct Verification {
     pub differences: Vec<String>,
     /// The records that it has compared.
     pub records: u64,
+    /// The records that retention, compaction or a queue has removed on one side.
+    pub skipped: u64,
+    /// What it could not compare, and why.
+    pub not_compared: Vec<String>,
     /// The partitions of the whole comparison.
     pub partitions: u64,
     /// The part of them that is done, from 0 to 1.

@@ -9,6 +9,7 @@ mod offsets;
 mod patterns;
 mod plan;
 mod promotion;
+mod replicas;
 mod security;
 mod settings;
 mod status;
@@ -82,6 +83,7 @@ struct Manager<B: IoBackend> {
     security: SecuritySync,
     late_writes: LateWrites,
     trend: LagTrend,
+    suspended_keys: verify::SuspendedKeys,
     /// Rounds and operators' changes exclude each other.
     turn: Semaphore,
     /// Cancels a round, which may be waiting for a dead source.
@@ -220,6 +222,7 @@ impl<B: IoBackend> Managers<B> {
             security: SecuritySync::default(),
             late_writes: LateWrites::default(),
             trend: LagTrend::default(),
+            suspended_keys: verify::SuspendedKeys::default(),
             turn: Semaphore::new(1),
             interrupt: Notify::new(),
         });

@@ -138,15 +138,18 @@ fn may_limit(denial: &Acl, right: &Acl) -> bool {
             || [denial, right].iter().any(|acl| acl.principal == ALL_USERS))
 }
 
+/// Whether an ACL allows or denies writing to a topic.
+pub(super) fn is_about_writing(acl: &Acl, topic: &str) -> bool {
+    acl.resource_type == ResourceType::Topic
+        && matches!(acl.operation, Operation::Write | Operation::All)
+        && acl.matches_name(topic)
+}
+
 /// Whether these ACLs let any user write to a topic.
 pub(super) fn allows_writing(acls: &[&Acl], topic: &str) -> bool {
     let (rights, denials): (Vec<&Acl>, Vec<&Acl>) = acls
         .iter()
-        .filter(|acl| {
-            acl.resource_type == ResourceType::Topic
-                && matches!(acl.operation, Operation::Write | Operation::All)
-                && acl.matches_name(topic)
-        })
+        .filter(|acl| is_about_writing(acl, topic))
         .partition(|acl| acl.permission == Permission::Allow);
     let is_denied = |right: &Acl| {
         denials.iter().any(|denial| {

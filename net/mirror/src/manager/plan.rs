@@ -5,7 +5,7 @@ mod groups;
 use super::client::SourceClient;
 use super::settings::{adopted, translate};
 use super::topics::check_adoption;
-use super::{acls, definition, refusal, security, status};
+use super::{acls, definition, refusal, replicas, security, status};
 use crate::Context;
 use crate::api::{Difference, NewMirror, Plan, PlannedTopic, ROWS_MAX};
 use crate::fetcher::next_batch;
@@ -218,6 +218,8 @@ impl<'a, B: IoBackend> Planner<'a, B> {
         });
         let differences = self.setting_differences(&view, topic, described, bytes)?;
         differences.iter().for_each(|text| self.differs(name, text));
+        let single = replicas::single_replica(&view, self.context.shard.limits(), topic);
+        self.plan.problems.extend(single.map(|problem| format!("{}: {problem}", topic.name)));
         // A topic that cannot be read is still listed with its differences.
         sampled?;
         match view.topic(&topic.name) {

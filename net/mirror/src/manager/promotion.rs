@@ -82,7 +82,14 @@ pub(super) async fn dry_run<B: IoBackend>(manager: &Manager<B>, names: &[String]
     let _turn = manager.take_turn().await?;
     let checked = readiness(manager, names, false).await?;
     let blockers = causes(&checked);
-    let Readiness { warnings, losses, .. } = checked.unwrap_or_default();
+    let topics = if checked.is_ok() { selected(manager, names)? } else { Vec::new() };
+    let Readiness { mut warnings, losses, .. } = checked.unwrap_or_default();
+    if !topics.is_empty() {
+        match Box::pin(super::verify::without_records(manager, &topics)).await {
+            Ok(differences) => warnings.extend(differences),
+            Err(error) => warnings.push(format!("failed to compare settings and rights: {}", error.message)),
+        }
+    }
     Ok(Response { blockers, warnings, losses, ..Response::default() })
 }
 

@@ -6,6 +6,7 @@ mod rights;
 mod users;
 
 pub(super) use entries::claim_acls;
+pub(super) use rights::{changed_acls, copied_acls};
 
 use super::client::SourceClient;
 use super::{Manager, acls, refusal, status};
@@ -102,6 +103,16 @@ impl SecuritySync {
                 all.len(),
                 advice::command("mirror adopt", &[&mirror.name], "")
             ));
+        }
+        let copied = copied_acls(manager)?;
+        for acl in copied.iter().filter(|acl| acl.permission == Permission::Deny) {
+            if topics.iter().any(|topic| acls::is_about_writing(acl, topic.name.as_str())) {
+                notices.push(format!(
+                    "the copied ACL `{}` refuses producers here too; if it was meant for the cutover, remove it \
+                     with `flumen acl delete` after the promotion",
+                    acls::describe(acl)
+                ));
+            }
         }
         if !mirror.options.follows_acls {
             return Ok(notices);

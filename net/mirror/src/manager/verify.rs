@@ -1,28 +1,65 @@
 //! `flumen mirror verify`: a comparison of both sides in steps, so that the client shows progress and a new
 //! controller continues it. The first step compares settings and groups, and all compare offsets and records.
 
+mod keys;
 mod records;
+mod retention;
+mod surroundings;
 
-use super::client::{SourceClient, SourceView};
-use super::offsets::Depth;
-use super::settings::{translate, while_mirrored};
+pub(super) use surroundings::without_records;
+
+use super::client::SourceView;
 use super::{Manager, refusal, status};
 use crate::Context;
-use crate::api::{GroupState, Verification, VerifyPosition};
+use crate::api::{Verification, VerifyPosition};
 use crate::source::within;
 use flumen_engine::metadata::{MirrorPhase, Topic};
 use flumen_io::IoBackend;
-use flumen_kafka::source::{Bound, ResourceKind, SourceTopic};
-use flumen_model::node::topic::DEAD_LETTER_PREFIX;
+use flumen_kafka::source::Bound;
 use flumen_model::{Offset, Result};
+use keys::{Side, UnmatchedKeys};
 use records::PartitionPair;
-use std::sync::Arc;
+use retention::Retention;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 const STEP_TIME: Duration = Duration::from_secs(1);
 /// A copy that keeps up with its source gets this long to reach the end that the source had.
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The comparisons that can be between two steps at the same time.
+const SUSPENDED_MAX: usize = 4;
+
+/// The keys of the comparisons that have stopped within a compacted partition, until their next steps.
+#[derive(Default)]
+pub(super) struct SuspendedKeys(RefCell<VecDeque<(VerifyPosition, UnmatchedKeys)>>);
+
+impl SuspendedKeys {
+    fn put(&self, position: VerifyPosition, keys: UnmatchedKeys) {
+        let mut all = self.0.borrow_mut();
+        all.truncate(SUSPENDED_MAX - 1);
+        all.push_front((position, keys));
+    }
+
+    fn take(&self, position: &VerifyPosition) -> Option<UnmatchedKeys> {
+        let mut all = self.0.borrow_mut();
+        let at = all.iter().position(|(known, _)| known == position)?;
+        all.remove(at).map(|(_, keys)| keys)
+    }
+}
+
+/// The rule by which one side deletes a topic's records. After the promotion, they are this cluster's to delete.
+fn retention_of<B: IoBackend>(context: &Context<B>, topic: &Topic, side: Side) -> Retention {
+    let Some(link) = topic.active_link() else { return Retention::Consumed };
+    let (name, source) = (topic.name.as_str(), &link.source_settings);
+    match side {
+        Side::Here => Retention::of(name, &context.shard.settings_of(topic), source),
+        Side::Source => Retention::of(name, source, source),
+    }
+}
 
 pub(super) async fn step<B: IoBackend>(
     manager: &Manager<B>,
@@ -38,7 +75,8 @@ pub(super) async fn step<B: IoBackend>(
     }
     let is_named = |topic: &str| names.is_empty() || names.iter().any(|name| name == topic);
     if from.is_none() && mirror.phase == MirrorPhase::Running {
-        result.differences = Box::pin(compare_surroundings(manager, &is_named)).await?;
+        result.differences = Box::pin(surroundings::compare(manager, &is_named)).await?;
+        result.not_compared = surroundings::not_compared(manager)?;
     }
     let client = manager.client();
     let view = context.view()?;
@@ -67,7 +105,9 @@ pub(super) async fn step<B: IoBackend>(
         let offsets = if is_resumed { from.offsets } else { None };
         // A step always advances, even if it is late from its start.
         let must_stop = |offsets| context.now() >= deadline && (at > first || offsets != from.offsets);
-        if let Err(error) = compare_partition(&pair, offsets, must_stop, &mut result).await {
+        if let Err(error) =
+            compare_partition(&pair, &manager.suspended_keys, offsets, must_stop, &mut result).await
+        {
             let error = within(format_args!("failed to compare {}/{number}", topic.name), error);
             return Ok(Verification { failure: Some(error.message), ..Verification::default() });
         }
@@ -96,128 +136,90 @@ fn fraction_done(position: &VerifyPosition) -> f64 {
 /// Compares a partition from [`VerifyPosition::offsets`] on. If it must stop early, it sets `result.next`.
 async fn compare_partition<B: IoBackend>(
     pair: &PartitionPair<'_, B>,
-    mut offsets: Option<[u64; 3]>,
+    suspended: &SuspendedKeys,
+    offsets: Option<[u64; 3]>,
     must_stop: impl Fn(Option<[u64; 3]>) -> bool,
     result: &mut Verification,
 ) -> Result<()> {
-    let topic = &pair.topic.name;
-    let partition = pair.number.0;
-    while offsets.is_none_or(|[_, next, end]| next < end) {
+    let (topic, partition) = (&pair.topic.name, pair.number.0);
+    let position = |offsets| VerifyPosition { topic: topic.to_string(), partition, offsets };
+    let named = |text: String| format!("{topic}/{partition}: {text}");
+    if must_stop(offsets) {
+        result.next = Some(position(offsets));
+        return Ok(());
+    }
+    let [start, mut next, end] = match offsets {
+        Some(offsets) => offsets,
+        None => {
+            let Bounds { compared, difference, not_compared } = Box::pin(compare_bounds(pair)).await?;
+            result.differences.extend(difference.map(named));
+            result.not_compared.extend(not_compared.map(named));
+            [compared.start.0, compared.start.0, compared.end.0]
+        }
+    };
+    let keys = suspended.take(&position(offsets));
+    if keys.is_none() && next > start && pair.compares_keys() {
+        let text =
+            format!("the keys before offset {next}, because the comparison was interrupted; repeat it");
+        result.not_compared.push(named(text));
+    }
+    let mut keys = keys.unwrap_or_default();
+    while next < end {
+        let offsets = Some([start, next, end]);
         if must_stop(offsets) {
-            result.next = Some(VerifyPosition { topic: topic.to_string(), partition, offsets });
+            result.next = Some(position(offsets));
+            suspended.put(position(offsets), keys);
+            return Ok(());
+        }
+        let Some(compared) = Box::pin(pair.compare(Offset(next)..Offset(end), &mut keys)).await? else {
+            let text =
+                format!("the records from offset {next} on, because a transaction is open in the copy");
+            result.not_compared.push(named(text));
             break;
-        }
-        let difference = match offsets {
-            None => {
-                let ((start, end), difference) = Box::pin(compare_bounds(pair)).await?;
-                offsets = Some([start.0, start.0, end.0]);
-                difference
-            }
-            Some([start, next, end]) => {
-                let (next, records, difference) = Box::pin(pair.compare(Offset(next)..Offset(end))).await?;
-                result.records += records;
-                // Only the first record that differs is reported.
-                offsets = Some([start, if difference.is_some() { end } else { next.0 }, end]);
-                difference
-            }
         };
-        if let Some(difference) = difference {
-            result.differences.push(format!("{topic}/{partition}: {difference}"));
+        result.records += compared.records;
+        result.skipped += compared.skipped;
+        // Only the first record that differs is reported.
+        if let Some(difference) = compared.difference {
+            result.differences.push(named(difference));
+            return Ok(());
         }
+        next = compared.next.0;
+    }
+    Box::pin(pair.supersede_by_later_records(Offset(next), &mut keys)).await?;
+    result.differences.extend(keys.difference().map(named));
+    if let one_in @ 2.. = keys.sampled_one_in() {
+        let text = format!(
+            "all but 1 in {one_in} keys, because too many are compacted on only one side; repeat it after both \
+             sides have compacted"
+        );
+        result.not_compared.push(named(text));
     }
     Ok(())
 }
 
-/// Runs a round, and returns what still differs in the topics, their settings and the groups.
-async fn compare_surroundings<B: IoBackend>(
-    manager: &Manager<B>,
-    is_named: &impl Fn(&str) -> bool,
-) -> Result<Vec<String>> {
-    let _turn = manager.take_turn().await?;
-    let source = manager.topics.run(manager, true).await?;
-    let topics =
-        Vec::from_iter(manager.unpromoted()?.into_iter().filter(|topic| is_named(topic.name.as_str())));
-    let mut differences = Vec::from_iter(
-        manager
-            .topics
-            .problems
-            .borrow()
-            .iter()
-            .filter(|(topic, _)| is_named(topic))
-            .map(|(topic, cause)| format!("{topic}: {cause}")),
-    );
-    differences.extend(compare_settings(&manager.context, &manager.client(), &source, &topics).await?);
-    let offsets = manager.offsets.run(manager, &source, &topics, Depth::Complete).await?;
-    differences.extend(offsets.failure.clone().into_iter().chain(offsets.losses()));
-    for group in &offsets.groups {
-        differences.extend(match group.status.state {
-            // The partitions show a lag.
-            GroupState::Copied | GroupState::Active | GroupState::Behind => None,
-            GroupState::Failed => group.blocker(),
-            GroupState::Local | GroupState::Deleted => {
-                Some(format!("{}: {}", group.title(), group.status.notes.join("; ")))
-            }
-        });
-    }
-    Box::pin(manager.security.run(manager)).await;
-    differences.extend(manager.security.warnings());
-    Ok(status::shortened(differences))
+/// How a partition's two logs start and end.
+struct Bounds {
+    /// The offsets whose records are compared. The end is fixed, so a busy mirror's lag is no difference.
+    compared: Range<Offset>,
+    difference: Option<String>,
+    not_compared: Option<String>,
 }
 
-async fn compare_settings<B: IoBackend>(
-    context: &Context<B>,
-    client: &SourceClient<B>,
-    source: &SourceView,
-    topics: &[Arc<Topic>],
-) -> Result<Vec<String>> {
-    let topics = Vec::from_iter(topics.iter().filter(|topic| source.topic(topic.name.as_str()).is_some()));
-    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
-    let mut differences = Vec::new();
-    let compare = async |at: usize, described| {
-        // The round has reported an error.
-        let Ok((expected, theirs)) =
-            translate(described).and_then(|(settings, _)| Ok((while_mirrored(&settings)?, settings)))
-        else {
-            return;
-        };
-        let own = context.shard.settings_of(topics[at]);
-        // The limits of a queue may also have the values that they get while it is mirrored.
-        let unexpected = expected.since(&own).0;
-        for (key, value) in
-            theirs.since(&own).0.pairs().filter(|(key, _)| unexpected.pairs().any(|(other, _)| other == *key))
-        {
-            let here =
-                own.pairs().find(|(other, _)| *other == key).map_or("unset".to_owned(), |(_, value)| value);
-            differences.push(format!("{}: {key} is {here} here, and {value} at the source", names[at]));
-        }
-    };
-    client.settings(ResourceKind::Topic, &names, compare).await?;
-    Ok(differences)
-}
-
-/// The offsets that both sides have, and how their ends differ. Retention may have moved either start.
-async fn compare_bounds<B: IoBackend>(
-    pair: &PartitionPair<'_, B>,
-) -> Result<((Offset, Offset), Option<String>)> {
+async fn compare_bounds<B: IoBackend>(pair: &PartitionPair<'_, B>) -> Result<Bounds> {
     let context = pair.context;
-    let topic = pair.topic;
-    let only = SourceTopic {
-        name: pair.source.name.clone(),
-        partitions: vec![pair.source_partition],
-        ..*pair.source
-    };
-    let bound = async |bound| pair.client.bounds(bound, &[&only]).await.of(&only.name, pair.number);
     let mut local = pair.describe().await?;
-    let start = bound(Bound::Start).await?;
-    let stable = bound(Bound::Stable).await?;
-    let end = bound(Bound::End).await?;
-    if let Some(link) = topic.link.as_ref()
-        && topic.active_link().is_none()
+    let source_start = pair.source_bound(Bound::Start).await?;
+    let stable = pair.source_bound(Bound::Stable).await?;
+    let end = pair.source_bound(Bound::End).await?;
+    if let Some(link) = pair.topic.link.as_ref()
+        && pair.topic.active_link().is_none()
     {
         let promoted = link.end_of(pair.number);
         let difference = (end != promoted)
             .then(|| format!("it was promoted at offset {promoted}, but the source ends at {end}"));
-        return Ok(((start.max(local.log_start), stable.min(promoted)), difference));
+        let compared = source_start.max(local.log_start)..stable.min(promoted);
+        return Ok(Bounds { compared, difference, not_compared: None });
     }
     let is_longer = local.end > end;
     let deadline = context.now().plus(CATCH_UP_TIME);
@@ -229,20 +231,20 @@ async fn compare_bounds<B: IoBackend>(
         context.backend().sleep(POLL_INTERVAL).await;
         local = pair.describe().await?;
     }
-    let settings = context.shard.settings_of(topic);
-    // Each side's redrives delete its dead letters.
-    let has_retention = settings.retention_ms().or(settings.retention_bytes()).is_some()
-        || topic.name.as_str().starts_with(DEAD_LETTER_PREFIX);
-    let difference = if is_longer || local.end < stable {
-        Some(format!(
-            "it ends at offset {} here, and at {} at the source",
-            local.end,
-            if is_longer { end } else { stable }
-        ))
-    } else {
-        // The source's start is read again, because a queue's may just have moved on both sides.
-        (local.log_start > start && !has_retention && local.log_start > bound(Bound::Start).await?)
-            .then(|| format!("it starts at offset {} here, and at {start} at the source", local.log_start))
-    };
-    Ok(((start.max(local.log_start), stable.min(local.end)), difference))
+    let difference = (is_longer || local.end < stable).then(|| {
+        let source_end = if is_longer { end } else { stable };
+        format!("it ends at offset {} here, and at {source_end} at the source", local.end)
+    });
+    // The records that only one side still has are read too, unless a record of any age may be gone.
+    let (earlier, later) = (source_start.min(local.log_start), source_start.max(local.log_start));
+    let (side, place) =
+        if local.log_start == later { (Side::Here, "here") } else { (Side::Source, "at the source") };
+    let retention = pair.retention(side);
+    let start = if matches!(retention, Retention::Size | Retention::Consumed) { later } else { earlier };
+    let not_compared = (retention == Retention::Size && earlier < later).then(|| {
+        format!(
+            "the offsets from {earlier} to before {later}, which retention.bytes may have deleted {place}"
+        )
+    });
+    Ok(Bounds { compared: start..stable.min(local.end), difference, not_compared })
 }

@@ -22,6 +22,8 @@ struct Summary {
     records: u64,
     difference_count: u64,
     differences: Vec<String>,
+    skipped: u64,
+    not_compared: Vec<String>,
 }
 
 /// Requests one step, and repeats it after a failure that may be transient.
@@ -62,6 +64,10 @@ pub(super) fn run(
         summary.records += step.records;
         summary.difference_count += step.differences.len() as u64;
         summary.differences.extend(step.differences.into_iter().take(ROWS_MAX - summary.differences.len()));
+        summary.skipped += step.skipped;
+        summary
+            .not_compared
+            .extend(step.not_compared.into_iter().take(ROWS_MAX - summary.not_compared.len()));
         if from.is_none() {
             break;
         }
@@ -77,13 +83,24 @@ pub(super) fn run(
         }
     }
     bar.finish_and_clear();
-    output.print(&summary, |Summary { partitions, records, difference_count, differences }| {
-        let [partitions, records, count] =
-            [(*partitions, "partition"), (*records, "record"), (*difference_count, "difference")]
-                .map(|(count, noun)| units::counted(count, noun));
-        format!("{}\ncompared {records} in {partitions}: {count}\n", section("differences", differences))
-            .trim_start()
-            .to_owned()
-    });
+    output.print(
+        &summary,
+        |Summary { partitions, records, difference_count, differences, skipped, not_compared }| {
+            let [partitions, records, count] =
+                [(*partitions, "partition"), (*records, "record"), (*difference_count, "difference")]
+                    .map(|(count, noun)| units::counted(count, noun));
+            let sections = section("not compared", not_compared) + &section("differences", differences);
+            let skipped = match skipped {
+                0 => String::new(),
+                _ => format!(
+                    "skipped {} that one side has expired or compacted\n",
+                    units::counted(*skipped, "record")
+                ),
+            };
+            format!("{sections}\n{skipped}compared {records} in {partitions}: {count}\n")
+                .trim_start()
+                .to_owned()
+        },
+    );
     Ok(summary.difference_count > 0)
 }

@@ -1,7 +1,8 @@
-//! The round of `--follow-acls`.
+//! The round of `--follow-acls`, and the comparison of ACLs that were copied without it.
 
 use super::entries::{apply, claim_acls, digest, of_acl, removal};
 use super::{Report, is_followed};
+use crate::advice;
 use crate::manager::client::SourceClient;
 use crate::manager::{Manager, acls};
 use crate::source::within;
@@ -74,6 +75,39 @@ pub(super) async fn follow<B: IoBackend>(
     // The denials are removed last.
     removed.sort_by_key(|acl| acl.permission == Permission::Deny);
     apply(manager, removed.into_iter().map(|acl| removal(&of_acl(acl))).collect()).await.and(added.map(drop))
+}
+
+/// This cluster's ACLs that the mirror has copied.
+pub(in crate::manager) fn copied_acls<B: IoBackend>(manager: &Manager<B>) -> Result<Vec<Acl>> {
+    let (view, created) = (manager.context.view()?, manager.mirror()?.created_entries);
+    let is_copied = |acl: &&Acl| !created.is_empty() && created.contains(&digest(&of_acl(acl)));
+    Ok(view.security().acls(&AclFilter::default()).filter(is_copied).cloned().collect())
+}
+
+/// How the source's ACLs differ from a copy that no longer follows them.
+pub(in crate::manager) async fn changed_acls<B: IoBackend>(manager: &Manager<B>) -> Result<Vec<String>> {
+    let (context, client) = (&manager.context, manager.client());
+    let copied = copied_acls(manager)?;
+    if client.mirror.options.follows_acls || copied.is_empty() {
+        return Ok(Vec::new());
+    }
+    let all = match acls::list(&client).await {
+        Ok(all) => all,
+        Err(error) => return Ok(vec![format!("the ACLs cannot be compared: {}", error.message)]),
+    };
+    let view = context.view()?;
+    let promoted = PromotedRights::of(&view, manager.id);
+    let listed = BTreeSet::from_iter(&all);
+    let missing = acls::Scope::read(context, &client).await?.missing(&view, &all);
+    let removed =
+        copied.iter().filter(|acl| !listed.contains(acl)).map(|acl| (acl, "no longer at the source"));
+    let added = missing.valid.iter().map(|acl| (acl, "only at the source"));
+    let remedy = advice::command("mirror alter", &[&client.mirror.name], "--follow-acls");
+    let changes = removed.chain(added).filter(|(acl, _)| !promoted.contains(acl));
+    let changes = changes.map(|(acl, how)| {
+        format!("the ACL `{}` is {how}; unless that is for the cutover, run {remedy}", acls::describe(acl))
+    });
+    Ok(changes.chain(missing.problems.iter().cloned()).collect())
 }
 
 /// The ACLs of the applications that have moved to this cluster. They no longer depend on the source.

@@ -1,5 +1,7 @@
 //! The comparison of a partition's committed records on both sides, by the checksum of each record.
 
+use super::keys::{Side, UnmatchedKeys};
+use super::retention::Retention;
 use crate::Context;
 use crate::fetcher::{AbortedProducers, next_batch, offset_of};
 use crate::manager::client::{SourceClient, SourceView};
@@ -12,10 +14,11 @@ use flumen_kafka::source::{Bound, SourcePartition, SourceTopic};
 use flumen_model::node::limits::DECOMPRESSED_BYTES_MAX;
 use flumen_model::node::transactions::Isolation;
 use flumen_model::records::{self, Record};
-use flumen_model::{Code, Error, Offset, PartitionNumber, ProducerId, RaftGroupId, Result};
+use flumen_model::{Code, Error, Offset, PartitionNumber, ProducerId, RaftGroupId, Result, UnixMillis};
 use flumen_rpc::mirror::{CopyReport, DescribeCopies};
 use flumen_rpc::{Fetch, FetchPart, FetchSource};
-use std::collections::BTreeMap;
+use siphasher::sip::SipHasher24;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -25,12 +28,58 @@ const RECORDS_PER_FETCH_MAX: usize = 200_000;
 /// A fetch of tiered records waits for their download.
 const LOCAL_WAIT: Duration = Duration::from_secs(20);
 
+/// What is compared of a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Digest {
+    checksum: u32,
+    timestamp: UnixMillis,
+    key_hash: Option<u64>,
+    is_tombstone: bool,
+}
+
+impl Digest {
+    fn of(record: &Record<'_>) -> Digest {
+        Digest {
+            checksum: checksum(record),
+            timestamp: record.timestamp,
+            key_hash: record.key.map(|key| SipHasher24::new().hash(key)),
+            is_tombstone: record.value.is_none(),
+        }
+    }
+}
+
 /// The committed records of one fetch.
 #[derive(Default)]
 struct Checksums {
-    records: BTreeMap<Offset, u32>,
+    records: BTreeMap<Offset, Digest>,
+    log_start: Offset,
     /// The offset after the last batch.
     next: Offset,
+}
+
+impl Checksums {
+    /// The result of a fetch below the log start offset.
+    fn before(log_start: Offset) -> Checksums {
+        Checksums { log_start, next: log_start, ..Checksums::default() }
+    }
+
+    /// A fetch returns whole batches, also if the log starts within one.
+    fn starting_at(mut self, log_start: Offset) -> Checksums {
+        Checksums { records: self.records.split_off(&log_start), log_start, next: self.next }
+    }
+}
+
+/// The result for the first records of a range.
+#[derive(Default)]
+pub(super) struct Compared {
+    /// Where to continue.
+    pub(super) next: Offset,
+    /// The records that both sides have.
+    pub(super) records: u64,
+    /// Those that retention, compaction or a queue has removed on one side.
+    pub(super) skipped: u64,
+    /// The first difference.
+    pub(super) difference: Option<String>,
 }
 
 fn checksum(record: &Record<'_>) -> u32 {
@@ -56,7 +105,7 @@ fn checksums(runs: &[Bytes], aborted: Vec<(ProducerId, i64)>) -> Result<Checksum
             batch.check_crc()?;
             if !aborted.advance(&batch) && !batch.is_control() && batch.record_count() > 0 {
                 for record in records::open(&batch, &mut scratch, DECOMPRESSED_BYTES_MAX)? {
-                    record.map(|record| all.records.insert(record.offset, checksum(&record)))?;
+                    record.map(|record| all.records.insert(record.offset, Digest::of(&record)))?;
                 }
             }
             all.next = batch.next_offset();
@@ -107,50 +156,108 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
             || self.topic.link.as_ref().is_some_and(|link| link.source_settings.is_compacted())
     }
 
+    /// A promoted topic has newer values that the source lacks, and a queue removes its finished jobs.
+    pub(super) fn compares_keys(&self) -> bool {
+        let link = self.topic.active_link();
+        link.is_some_and(|link| link.source_settings.is_compacted()) && !self.topic.settings.names_job_order()
+    }
+
+    pub(super) fn retention(&self, side: Side) -> Retention {
+        super::retention_of(self.context, self.topic, side)
+    }
+
     pub(super) async fn describe(&self) -> Result<CopyReport> {
         let request = |raft_groups| DescribeCopies { raft_groups, accept_loss: false };
         status::call_leaders(self.context, vec![self.raft_group], request).await?[&self.raft_group].clone()
     }
 
-    /// Compares the first records of a range. Returns where to continue, their number, and the first
-    /// difference.
-    pub(super) async fn compare(&self, range: Range<Offset>) -> Result<(Offset, u64, Option<String>)> {
-        let (their_start, theirs) = self.read_source(&range).await?;
-        let (own_start, own) = self.read_local(&range).await?;
-        // Retention on either side may overtake the comparison.
-        let start = range.start.max(their_start).max(own_start);
-        let next = theirs.next.min(own.next).min(range.end).max(start);
-        let offsets = theirs
-            .records
-            .range(start..next)
-            .chain(own.records.range(start..next))
-            .map(|(offset, _)| *offset);
-        let differences =
-            offsets.filter_map(|offset| match (theirs.records.get(&offset), own.records.get(&offset)) {
-                (Some(theirs), Some(own)) => (theirs != own).then_some((offset, "differs from the source's")),
-                _ if self.is_compacted() => None,
-                (Some(_), None) => Some((offset, "is missing or aborted here")),
-                (None, _) => Some((offset, "is missing or aborted at the source")),
-            });
-        let difference =
-            differences.min().map(|(offset, how)| format!("the record at offset {offset} {how}"));
-        Ok((
-            next,
-            own.records.range(start..next).filter(|(offset, _)| theirs.records.contains_key(offset)).count()
-                as u64,
-            difference,
-        ))
+    /// Compares the first records of a range. `None` if a transaction that is open in the copy hides them.
+    pub(super) async fn compare(
+        &self,
+        range: Range<Offset>,
+        keys: &mut UnmatchedKeys,
+    ) -> Result<Option<Compared>> {
+        let theirs = self.read_source(&range).await?;
+        let Some(own) = self.read_local(&range).await? else { return Ok(None) };
+        let next = theirs.next.min(own.next).min(range.end);
+        let mut compared = Compared { next, ..Compared::default() };
+        let both = [&theirs, &own].into_iter().flat_map(|side| side.records.range(range.start..next));
+        let [own_retention, their_retention] = [Side::Here, Side::Source].map(|side| self.retention(side));
+        let (is_compacted, compares_keys, now) =
+            (self.is_compacted(), self.compares_keys(), self.context.wall());
+        for offset in BTreeSet::from_iter(both.map(|(offset, _)| *offset)) {
+            let (side, record, other, retention, place) =
+                match (own.records.get(&offset), theirs.records.get(&offset)) {
+                    (Some(own), Some(theirs)) if own == theirs => {
+                        own.key_hash.into_iter().for_each(|key| keys.supersede(key));
+                        compared.records += 1;
+                        continue;
+                    }
+                    (Some(record), None) => (Side::Here, record, &theirs, their_retention, "at the source"),
+                    (None, Some(record)) => (Side::Source, record, &own, own_retention, "here"),
+                    _ => {
+                        compared.difference =
+                            Some(format!("the record at offset {offset} differs from the source's"));
+                        break;
+                    }
+                };
+            let is_deleted = offset < other.log_start;
+            let has_expired = is_deleted && retention.explains(record.timestamp, now);
+            if !has_expired && !is_compacted {
+                compared.difference = Some(match is_deleted {
+                    true => format!(
+                        "the records from offset {offset} to before {} are deleted {place}, and no retention explains that",
+                        other.log_start
+                    ),
+                    false => format!("the record at offset {offset} is missing or aborted {place}"),
+                });
+                break;
+            }
+            compared.skipped += 1;
+            match record.key_hash.filter(|_| compares_keys) {
+                Some(key) if has_expired => keys.supersede(key),
+                Some(key) => keys.add(key, side, (!record.is_tombstone).then_some(offset)),
+                None => {}
+            }
+        }
+        Ok(Some(compared))
     }
 
-    /// The log start offset, and the records.
-    async fn read_source(&self, range: &Range<Offset>) -> Result<(Offset, Checksums)> {
+    /// Drops the keys that have a record from `from` on, for which one side may have compacted their values.
+    pub(super) async fn supersede_by_later_records(
+        &self,
+        mut from: Offset,
+        keys: &mut UnmatchedKeys,
+    ) -> Result<()> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let end = self.source_bound(Bound::Stable).await?;
+        while from < end && !keys.is_empty() {
+            let later = self.read_source(&(from..end)).await?;
+            later
+                .records
+                .range(from..)
+                .filter_map(|(_, record)| record.key_hash)
+                .for_each(|key| keys.supersede(key));
+            from = later.next;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn source_bound(&self, bound: Bound) -> Result<Offset> {
+        let partitions = vec![self.source_partition];
+        let only = SourceTopic { name: self.source.name.clone(), partitions, ..*self.source };
+        self.client.bounds(bound, &[&only]).await.of(&only.name, self.number)
+    }
+
+    async fn read_source(&self, range: &Range<Offset>) -> Result<Checksums> {
         let (part, records) =
             self.client.fetch(self.source, self.source_partition, range.start, FETCH_BYTES as i32).await?;
         if part.error == Code::OffsetOutOfRange.kafka() {
-            let start =
-                self.client.bounds(Bound::Start, &[self.source]).await.of(&self.source.name, self.number)?;
+            let start = self.source_bound(Bound::Start).await?;
             if start > range.start {
-                return Ok((start, Checksums::default()));
+                return Ok(Checksums::before(start));
             }
         }
         check_code(part.error, "Read on the topic")?;
@@ -158,9 +265,11 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         let is_empty = records.is_empty();
         let found = self.context.backend().compute(move || checksums(&[records], part.aborted)).await?;
         match found.next > range.start {
-            true => Ok((start, found)),
+            true => Ok(found.starting_at(start)),
             // Compaction can leave a log without its last batches.
-            false if is_empty && self.is_compacted() => Ok((start, Checksums { next: range.end, ..found })),
+            false if is_empty && self.is_compacted() => {
+                Ok(Checksums { next: range.end, ..found }.starting_at(start))
+            }
             false => Err(Error::new(
                 Code::InvalidBatch,
                 format!("the source returns no batch at offset {}", range.start),
@@ -168,7 +277,7 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         }
     }
 
-    async fn read_local(&self, range: &Range<Offset>) -> Result<(Offset, Checksums)> {
+    async fn read_local(&self, range: &Range<Offset>) -> Result<Option<Checksums>> {
         let router = self.context.router()?;
         let raft_group = self.raft_group;
         let unavailable = || {
@@ -198,17 +307,17 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         let fetched = match router.call_node(node, shard, fetch).await?.pop().ok_or_else(unavailable)? {
             Err(error) if error.code == Code::OffsetOutOfRange => {
                 let start = self.describe().await?.log_start;
-                return if start > range.start { Ok((start, Checksums::default())) } else { Err(error) };
+                return if start > range.start { Ok(Some(Checksums::before(start))) } else { Err(error) };
             }
             fetched => fetched?,
         };
         let found = self.context.backend().compute(move || checksums(&fetched.records, Vec::new())).await?;
         if found.next > range.start {
-            return Ok((fetched.log_start, found));
+            return Ok(Some(found.starting_at(fetched.log_start)));
         }
         // A transaction that is open in the copy holds back the rest.
         match self.describe().await?.has_open_transaction {
-            true => Ok((range.end, found)),
+            true => Ok(None),
             false => Err(unavailable()),
         }
     }

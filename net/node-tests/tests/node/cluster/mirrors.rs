@@ -3,6 +3,7 @@
 mod cutover;
 mod kafka;
 mod standby;
+mod verify;
 
 use super::client::{committed, fetch, produce};
 use super::each;

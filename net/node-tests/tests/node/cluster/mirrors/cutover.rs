@@ -5,11 +5,11 @@ use flumen_io::local::select2;
 use flumen_mirror::api::{GroupState, MirrorEdit, Plan};
 
 impl Sites {
-    async fn plan(&self) -> Plan {
+    pub(super) async fn plan(&self) -> Plan {
         self.run(Operation::Create(NewMirror { dry_run: true, ..new_mirror() })).await.unwrap().plan.unwrap()
     }
 
-    async fn check_promotion(&self) -> Response {
+    pub(super) async fn check_promotion(&self) -> Response {
         self.run(Operation::CheckPromotion { name: name(), topics: Vec::new() }).await.unwrap()
     }
 
@@ -30,7 +30,7 @@ impl Sites {
     }
 
     /// The records that it has compared, and the differences.
-    async fn verify(&self) -> (u64, Vec<String>) {
+    pub(super) async fn verify(&self) -> (u64, Vec<String>) {
         let mut from = None;
         let mut records = 0;
         let mut differences = Vec::new();
@@ -228,6 +228,7 @@ fn verify_allows_for_retention_and_aborts_and_finds_another_record() {
         sites.log(0).transact(1, "aborted").abort(1, 0);
         (0..100).for_each(|_| _ = sites.log(0).write(&["a"]));
         sites.log(1).write(&["gone"]).write(&["b"]).write(&["c"]);
+        sites.kafka.borrow_mut().settings.insert("retention.bytes", "100000000");
         sites.create().await;
         sites.log(1).start = 1;
         assert_eq!(sites.verify().await, (102, Vec::new()));

@@ -123,6 +123,8 @@ impl Log {
 pub struct Kafka {
     pub cluster: &'static str,
     pub logs: Vec<Log>,
+    /// The replication factor that Metadata shows.
+    pub replicas: i32,
     pub settings: std::collections::BTreeMap<&'static str, &'static str>,
     /// In partition 0.
     pub committed: i64,
@@ -221,6 +223,7 @@ impl Kafka {
                 for (number, log) in (0..).zip(&self.logs) {
                     let partition = add(&mut topic.partitions);
                     (partition.partition_index, partition.leader_epoch) = (number, log.epoch);
+                    partition.replica_nodes = (0..self.replicas).map(Into::into).collect();
                 }
                 let offsets = add(&mut response.topics);
                 (offsets.name, offsets.is_internal) = (Some(text("__consumer_offsets").into()), true);

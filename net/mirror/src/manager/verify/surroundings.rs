@@ -1,0 +1,157 @@
+//! The comparison of everything but the records.
+
+use super::keys::Side;
+use super::retention::Retention;
+use super::retention_of;
+use crate::Context;
+use crate::api::GroupState;
+use crate::manager::client::{SourceClient, SourceView};
+use crate::manager::offsets::Depth;
+use crate::manager::settings::{translate, while_mirrored};
+use crate::manager::{Manager, replicas, security, status};
+use flumen_engine::metadata::Topic;
+use flumen_io::IoBackend;
+use flumen_kafka::source::{Bound, ResourceKind};
+use flumen_model::Result;
+use std::sync::Arc;
+
+/// Runs a round, and returns what still differs in the topics, their settings and replicas, the groups and
+/// the rights.
+pub(super) async fn compare<B: IoBackend>(
+    manager: &Manager<B>,
+    is_named: &impl Fn(&str) -> bool,
+) -> Result<Vec<String>> {
+    let _turn = manager.take_turn().await?;
+    let source = manager.topics.run(manager, true).await?;
+    let topics =
+        Vec::from_iter(manager.unpromoted()?.into_iter().filter(|topic| is_named(topic.name.as_str())));
+    let mut differences = Vec::from_iter(
+        manager
+            .topics
+            .problems
+            .borrow()
+            .iter()
+            .filter(|(topic, _)| is_named(topic))
+            .map(|(topic, cause)| format!("{topic}: {cause}")),
+    );
+    differences.extend(compare_replicas(&manager.context, &source, &topics)?);
+    differences.extend(compare_settings(&manager.context, &manager.client(), &source, &topics).await?);
+    let offsets = manager.offsets.run(manager, &source, &topics, Depth::Complete).await?;
+    differences.extend(offsets.failure.clone().into_iter().chain(offsets.losses()));
+    for group in &offsets.groups {
+        differences.extend(match group.status.state {
+            // The partitions show a lag.
+            GroupState::Copied | GroupState::Active | GroupState::Behind => None,
+            GroupState::Failed => group.blocker(),
+            GroupState::Local | GroupState::Deleted => {
+                Some(format!("{}: {}", group.title(), group.status.notes.join("; ")))
+            }
+        });
+    }
+    Box::pin(manager.security.run(manager)).await;
+    differences.extend(manager.security.warnings());
+    differences.extend(Box::pin(security::changed_acls(manager)).await?);
+    Ok(status::shortened(differences))
+}
+
+async fn compare_settings<B: IoBackend>(
+    context: &Context<B>,
+    client: &SourceClient<B>,
+    source: &SourceView,
+    topics: &[Arc<Topic>],
+) -> Result<Vec<String>> {
+    let topics = Vec::from_iter(topics.iter().filter(|topic| source.topic(topic.name.as_str()).is_some()));
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
+    let mut differences = Vec::new();
+    let compare = async |at: usize, described| {
+        // The round has reported an error.
+        let Ok((expected, theirs)) =
+            translate(described).and_then(|(settings, _)| Ok((while_mirrored(&settings)?, settings)))
+        else {
+            return;
+        };
+        let own = context.shard.settings_of(topics[at]);
+        // The limits of a queue may also have the values that they get while it is mirrored.
+        let unexpected = expected.since(&own).0;
+        for (key, value) in
+            theirs.since(&own).0.pairs().filter(|(key, _)| unexpected.pairs().any(|(other, _)| other == *key))
+        {
+            let here =
+                own.pairs().find(|(other, _)| *other == key).map_or("unset".to_owned(), |(_, value)| value);
+            differences.push(format!("{}: {key} is {here} here, and {value} at the source", names[at]));
+        }
+    };
+    client.settings(ResourceKind::Topic, &names, compare).await?;
+    Ok(differences)
+}
+
+/// What the mirror does not copy, and so is not compared.
+pub(super) fn not_compared<B: IoBackend>(manager: &Manager<B>) -> Result<Vec<String>> {
+    let mirror = manager.mirror()?;
+    let all = [
+        (mirror.source.groups.is_empty(), "committed offsets, because the mirror has no --groups"),
+        (
+            security::copied_acls(manager)?.is_empty() && !mirror.options.follows_acls,
+            "ACLs, because the mirror has copied none",
+        ),
+        (!mirror.options.follows_users, "users and quotas, because the mirror has no --follow-users"),
+    ];
+    Ok(all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect())
+}
+
+/// The differences of some topics that a dry run of their promotion names beside its own checks.
+pub(in crate::manager) async fn without_records<B: IoBackend>(
+    manager: &Manager<B>,
+    topics: &[Arc<Topic>],
+) -> Result<Vec<String>> {
+    let (context, client) = (&manager.context, manager.client());
+    let source = client.metadata().await?;
+    let mut differences = compare_replicas(context, &source, topics)?;
+    differences.extend(compare_settings(context, &client, &source, topics).await?);
+    differences.extend(compare_starts(context, &client, &source, topics).await?);
+    differences.extend(Box::pin(security::changed_acls(manager)).await?);
+    Ok(status::shortened(differences))
+}
+
+fn compare_replicas<B: IoBackend>(
+    context: &Context<B>,
+    source: &SourceView,
+    topics: &[Arc<Topic>],
+) -> Result<Vec<String>> {
+    let view = context.view()?;
+    let problem = |topic: &Arc<Topic>| {
+        let problem = replicas::single_replica(&view, context.shard.limits(), source.source_of(topic)?)?;
+        Some(format!("{}: {problem}", topic.name))
+    };
+    Ok(topics.iter().filter_map(problem).collect())
+}
+
+/// Finds the records that the source has deleted although it keeps records forever. The promotion's own checks
+/// name those that only the source has.
+async fn compare_starts<B: IoBackend>(
+    context: &Context<B>,
+    client: &SourceClient<B>,
+    source: &SourceView,
+    topics: &[Arc<Topic>],
+) -> Result<Vec<String>> {
+    // A cleaner can move the start without changing any key.
+    let topics = Vec::from_iter(topics.iter().filter(|topic| !topic.settings.is_compacted()).cloned());
+    let reports = status::reports(context, &topics, false).await?;
+    let sources = Vec::from_iter(topics.iter().filter_map(|topic| source.source_of(topic)));
+    let starts = client.bounds(Bound::Start, &sources).await;
+    let mut differences = Vec::new();
+    for topic in &topics {
+        for partition in topic.partitions.iter() {
+            // The promotion's own checks report a partition that is unavailable.
+            let theirs = starts.of(topic.name.as_str(), partition.number);
+            let (Ok(own), Ok(theirs)) = (&reports[&partition.raft_group], theirs) else { continue };
+            if own.log_start < theirs && retention_of(context, topic, Side::Source) == Retention::Forever {
+                differences.push(format!(
+                    "{}/{}: it starts at offset {} here, and at {theirs} at the source, and no retention explains that",
+                    topic.name, partition.number, own.log_start
+                ));
+            }
+        }
+    }
+    Ok(differences)
+}

@@ -1,0 +1,110 @@
+//! Tests that `verify` reports each change on either side, and nothing for a healthy mirror.
+
+use super::*;
+use flumen_io::local::select2;
+use flumen_kafka::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use flumen_kafka::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+
+/// The records' timestamps are from 1970, so they are younger than this.
+const A_CENTURY_MS: &str = "3155760000000";
+
+impl Sites {
+    async fn trim(&self, before: i64) {
+        let partition = DeleteRecordsPartition::default().with_offset(before);
+        let topic = DeleteRecordsTopic::default().with_name(crate::common::kafka::name("t"));
+        let request =
+            DeleteRecordsRequest::default().with_topics(vec![topic.with_partitions(vec![partition])]);
+        let is_done = |response: DeleteRecordsResponse| {
+            (response.topics[0].partitions[0].error_code == 0).then_some(())
+        };
+        self.nodes.call((Api::DeleteRecords, 1), &request, is_done).await;
+    }
+
+    async fn differences(&self) -> String {
+        self.verify().await.1.join("\n")
+    }
+}
+
+#[test]
+fn records_that_either_side_has_deleted_before_their_time_are_a_difference() {
+    for (retention, is_here) in [("-1", true), ("-1", false), (A_CENTURY_MS, true), (A_CENTURY_MS, false)] {
+        with_kafka(move |sites| async move {
+            sites.kafka.borrow_mut().settings.insert("retention.ms", retention);
+            sites.log(0).write(&["a", "b", "c"]).write(&["d"]);
+            sites.create().await;
+            assert_eq!(sites.verify().await, (4, Vec::new()));
+            match is_here {
+                true => sites.trim(2).await,
+                false => sites.log(0).start = 2,
+            }
+            let place = if is_here { "here" } else { "at the source" };
+            let differences = sites.differences().await;
+            assert!(
+                differences.contains(&format!("offset 0 to before 2 are deleted {place}")),
+                "{differences}"
+            );
+            let warnings = sites.check_promotion().await.warnings.concat();
+            assert_eq!(warnings.contains("it starts at offset"), is_here || retention == "-1", "{warnings}");
+        });
+    }
+}
+
+#[test]
+fn a_key_whose_deletion_the_copy_has_missed_is_a_difference_but_compaction_is_none() {
+    with_kafka(|sites| async move {
+        sites.kafka.borrow_mut().settings.insert("cleanup.policy", "compact");
+        sites.log(0).write(&["a1"]).write(&["b1"]).write(&["a2"]).write(&["c1"]);
+        sites.create().await;
+        sites.log(0).batches.remove(0);
+        assert_eq!(sites.verify().await, (3, Vec::new()));
+        sites.log(0).batches.remove(0);
+        let differences = sites.differences().await;
+        assert!(
+            differences.contains("1 of its keys") && differences.contains("offset 1 exists only here"),
+            "{differences}"
+        );
+    });
+}
+
+#[test]
+fn a_busy_mirror_whose_source_compacts_at_once_has_no_difference() {
+    with_kafka(|sites| async move {
+        sites.kafka.borrow_mut().settings.insert("cleanup.policy", "compact");
+        sites.log(0).write(&["z"]).write(&["a"]).write(&["b"]);
+        sites.create().await;
+        let overwriting = async {
+            for value in ["a", "b"].into_iter().cycle() {
+                sites.log(0).write(&[value]).batches.remove(1);
+                sites.nodes.backend.sleep(ms(20)).await;
+            }
+        };
+        select2(overwriting, async {
+            for _ in 0..5 {
+                sites.wait(1).await;
+                assert_eq!(sites.differences().await, "");
+            }
+        })
+        .await;
+    });
+}
+
+#[test]
+fn one_replica_of_a_replicated_topic_is_reported_until_the_operator_decides() {
+    with_kafka(|sites| async move {
+        sites.kafka.borrow_mut().replicas = 3;
+        assert_eq!(sites.plan().await.problems, [""; 0]);
+        for node in 0..3 {
+            sites.nodes.kill(node);
+            sites.nodes.start_with(node, |config| config.limits.default_replicas = 1);
+        }
+        sites.nodes.wait_ready().await;
+        sites.wait(4).await;
+        assert!(sites.plan().await.problems.concat().contains("gets one here"));
+        sites.create().await;
+        for findings in [sites.differences().await, sites.check_promotion().await.warnings.concat()] {
+            assert!(findings.contains("3 replicas at the source, and one here"), "{findings}");
+        }
+        sites.alter("min.insync.replicas", "1").await.unwrap();
+        assert_eq!(sites.differences().await, "");
+    });
+}
