@@ -2,6 +2,7 @@
 
 mod jobs;
 mod redrive;
+mod running_keys;
 mod shell;
 mod worker;
 

@@ -1,6 +1,7 @@
 //! `flumen queue consume`: a command-line worker. It accepts a record once the record has been printed, or
 //! once the `--exec` command has succeeded.
 
+use super::running_keys::RunningKeys;
 use super::shell;
 use crate::command_watchdog::Watchdog;
 use crate::start::stop_on_signals;
@@ -48,10 +49,17 @@ pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) ->
     let runtime = runtime
         .map_err(|error| Error::new(Code::LimitReached, format!("failed to start the client: {error}")))?;
     let client = Client::with_bootstrap_servers(servers.clone(), settings()).with_security(security());
-    runtime.block_on(work(args, &client, format, &stop))
+    let is_ordered = topic.settings.iter().any(|(key, value)| key == "queue.order" && value == "key");
+    runtime.block_on(work(args, &client, format, &stop, RunningKeys::new(is_ordered)))
 }
 
-async fn work(args: &WorkerArgs, client: &Client, format: &Format, stop: &AtomicBool) -> Result<Exit> {
+async fn work(
+    args: &WorkerArgs,
+    client: &Client,
+    format: &Format,
+    stop: &AtomicBool,
+    keys: RunningKeys,
+) -> Result<Exit> {
     // A command may take long, so acquire one record at a time and leave the rest to other workers.
     let records_max = match (args.count, &args.exec) {
         (_, Some(_)) => 1,
@@ -62,7 +70,7 @@ async fn work(args: &WorkerArgs, client: &Client, format: &Format, stop: &Atomic
         client.worker(&args.name, WorkerSettings { records_max, ..WorkerSettings::default() })?;
     let intake = Intake { args, stop, taken: 0, idle_since: Instant::now() };
     let result = match &args.exec {
-        Some(command) => run_all(command, intake, &mut worker, format).await,
+        Some(command) => run_all(command, intake, &mut worker, format, keys).await,
         None => print_all(intake, &mut worker, format).await,
     };
     // Releases the unprocessed records, so that other workers get them immediately.
@@ -115,7 +123,13 @@ async fn print_all(mut intake: Intake<'_>, worker: &mut Worker, format: &Format)
 }
 
 /// Runs up to `--parallel` commands at a time. Those that run are completed even after an error.
-async fn run_all(command: &str, mut intake: Intake<'_>, worker: &mut Worker, format: &Format) -> Result<()> {
+async fn run_all(
+    command: &str,
+    mut intake: Intake<'_>,
+    worker: &mut Worker,
+    format: &Format,
+    mut keys: RunningKeys,
+) -> Result<()> {
     let watchdog = Arc::new(Watchdog::start()?);
     let mut running = JoinSet::<(Result<ExitStatus>, Job)>::new();
     // A partition without a leader must not delay the acknowledgements of the others.
@@ -125,12 +139,14 @@ async fn run_all(command: &str, mut intake: Intake<'_>, worker: &mut Worker, for
     // A crash costs every held job a delivery, so the worker acquires none while such a job runs.
     let mut runs_suspect = false;
     loop {
-        let held = running.len() + acknowledging.len();
+        let held = running.len() + acknowledging.len() + keys.waiting();
+        let mut admitted = None;
         let wants_job = !has_ended && !runs_suspect && result.is_ok() && held < intake.args.parallel.into();
         tokio::select! {
             biased;
             Some(ended) = running.join_next() => {
                 let (status, job) = ended.expect("running a command does not panic");
+                admitted = keys.finish(&job);
                 runs_suspect &= job.delivery_count() < SUSPECT_DELIVERY;
                 let verdict = status.as_ref().map_or(Verdict::Return, |status| verdict_of(&job, *status));
                 acknowledging.spawn(worker.start_acknowledging(job, verdict));
@@ -141,18 +157,20 @@ async fn run_all(command: &str, mut intake: Intake<'_>, worker: &mut Worker, for
                 intake.idle_since = Instant::now();
             }
             next = intake.next(worker, held > 0), if wants_job => match next {
-                Ok(Some(job)) => {
-                    runs_suspect = job.delivery_count() >= SUSPECT_DELIVERY;
-                    let input = input_of(&job, format);
-                    let command = command.to_owned();
-                    let watchdog = watchdog.clone();
-                    // On another thread, so that the runtime keeps renewing the record's lock.
-                    running.spawn_blocking(move || (shell::run(&command, &input, &watchdog), job));
-                }
+                Ok(Some(job)) if keys.is_repeated(&job) => intake.taken -= 1,
+                Ok(Some(job)) => admitted = keys.admit(job),
                 Ok(None) => has_ended = true,
                 Err(error) => result = Err(error),
             },
             else => return result,
+        }
+        if let Some(job) = admitted {
+            runs_suspect |= job.delivery_count() >= SUSPECT_DELIVERY;
+            let input = input_of(&job, format);
+            let command = command.to_owned();
+            let watchdog = watchdog.clone();
+            // On another thread, so that the runtime keeps renewing the record's lock.
+            running.spawn_blocking(move || (shell::run(&command, &input, &watchdog), job));
         }
     }
 }
