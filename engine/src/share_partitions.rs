@@ -8,6 +8,7 @@ mod indexer;
 mod job_reader;
 mod job_scan;
 mod key_samples;
+mod lock_expiries;
 mod locks;
 mod maintenance;
 mod queue_depth;
@@ -43,6 +44,7 @@ pub struct SharePartitions<B: IoBackend> {
     indexers: indexer::Indexers,
     index_budget: Rc<IndexBudget>,
     key_samples: RefCell<key_samples::KeySamples>,
+    lock_expiries: RefCell<lock_expiries::LockExpiries>,
 }
 
 impl<B: IoBackend> SharePartitions<B> {
@@ -56,6 +58,7 @@ impl<B: IoBackend> SharePartitions<B> {
             indexers: Default::default(),
             index_budget: IndexBudget::new(shard.limits.job_index_bytes),
             key_samples: RefCell::default(),
+            lock_expiries: RefCell::default(),
         }
     }
 

@@ -25,6 +25,9 @@ pub(super) const RECORD_BYTES_ESTIMATE: usize = 4096;
 /// How often an acknowledgement that waits for the journal checks whether the disk is full.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long the locks of an ordered queue outlast their worker's connection.
+const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
+
 /// The limits of one acquire request.
 #[derive(Clone, Copy, Debug)]
 pub struct AcquireLimits {
@@ -102,6 +105,11 @@ impl<B: IoBackend> SharePartitions<B> {
             && self
                 .shard
                 .with_view(|view| view.topic(share).is_some_and(|topic| topic.id == partition.topic()))
+    }
+
+    /// Whether a share group gets the partition's jobs in the order of their keys.
+    pub(super) fn is_ordered(&self, partition: &Partition<B>, share: &str) -> bool {
+        partition.settings().orders_by_key() && self.is_owner(partition, share)
     }
 
     /// Whether a share group has started reading a partition.
@@ -353,12 +361,24 @@ impl<B: IoBackend> SharePartitions<B> {
     }
 
     /// Releases the records that were acquired over a closed connection, so that other workers get them at
-    /// once.
+    /// once. If the worker `may_return`, the locks of an ordered queue stay for a grace period instead.
     ///
     /// # Errors
     /// As [`Self::acknowledge`].
-    pub async fn leave_queue(&self, partition: &Rc<Partition<B>>, connection: u64) -> Result<()> {
+    pub async fn leave_queue(
+        &self,
+        partition: &Rc<Partition<B>>,
+        connection: u64,
+        may_return: bool,
+    ) -> Result<()> {
         for share in partition.share_names() {
+            if may_return && self.is_ordered(partition, &share) {
+                let now = self.delivery_time();
+                partition.with_acquisitions(&share, now, |acquisitions, _, _| {
+                    acquisitions.shorten_locks(connection, now.mono.plus(DISCONNECT_GRACE))
+                })?;
+                continue;
+            }
             if let Some(receiver) = self.release_expired(partition, &share, Some(connection))? {
                 self.await_commit(partition, receiver).await?;
             }

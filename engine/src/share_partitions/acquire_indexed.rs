@@ -87,8 +87,15 @@ impl<B: IoBackend> SharePartitions<B> {
         }
         // The locks of an ordered queue need a command.
         self.wait_to_acknowledge().await;
-        let mut selection =
-            Selection { holder, left: limits, from: Offset(0), acquired: Vec::new(), batches: Vec::new() };
+        // The further jobs of a batch would wait inside the worker, where their locks can expire.
+        let whole_batches = limits.whole_batches && !self.is_ordered(partition, &share.name);
+        let mut selection = Selection {
+            holder,
+            left: AcquireLimits { whole_batches, ..limits },
+            from: Offset(0),
+            acquired: Vec::new(),
+            batches: Vec::new(),
+        };
         let selected = self.select(partition, share, &mut selection).await;
         if !selection.acquired.is_empty() || (limits.records_max == 0 && has_ready()) {
             return Ok(AcquireResult::Records(selection.acquired, selection.batches));

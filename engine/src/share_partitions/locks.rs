@@ -77,8 +77,7 @@ fn replicates_locks<B: IoBackend>(
     partition: &Partition<B>,
     share: &str,
 ) -> bool {
-    partition.settings().orders_by_key()
-        && shares.is_owner(partition, share)
+    shares.is_ordered(partition, share)
         && shares.shard.with_view(|view| Feature::QueueLocks.is_in(view.features()))
 }
 

@@ -60,10 +60,12 @@ impl<B: IoBackend> SharePartitions<B> {
         let states = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
             acquisitions.expired(ended, rules, now)
         })?;
-        match states.filter(|states| !states.is_empty()) {
-            Some(states) => partition.propose_states(share, states).map(Some),
-            None => Ok(None),
+        let Some(states) = states.filter(|states| !states.is_empty()) else { return Ok(None) };
+        let commit = partition.propose_states(share, states)?;
+        if ended.is_none() && self.is_ordered(partition, share) {
+            self.lock_expiries.borrow_mut().record(partition.raft_group(), now.mono);
         }
+        Ok(Some(commit))
     }
 
     /// Maintains the partitions with acquired records until the shard shuts down.

@@ -17,6 +17,8 @@ pub struct QueueRisks {
     pub full: Vec<u32>,
     /// The partitions that deliver no job until a deleted one has ended.
     pub awaiting_deleted: Vec<u32>,
+    /// The partitions of an ordered queue whose locks keep expiring.
+    pub expiring_locks: Vec<u32>,
     /// Hashes of recent keys, each with its partition.
     pub keys: Vec<(u32, u32)>,
 }
@@ -32,6 +34,10 @@ impl QueueRisks {
         for partition in here.filter(|partition| partition.is_serving()) {
             risks.other_groups.extend(partition.share_names().into_iter().filter(|name| **name != *owner));
             risks.full.extend(QueueSize::of(&partition).is_full().then_some(partition.number().0));
+            if shares.lock_expiries.borrow().are_frequent(partition.raft_group(), shares.shard.backend.now())
+            {
+                risks.expiring_locks.push(partition.number().0);
+            }
             if shares.with_index(&partition, owner, |jobs| jobs.has_unknown_key()) == Ok(Some(true)) {
                 risks.awaiting_deleted.push(partition.number().0);
             }

@@ -27,6 +27,7 @@ mod share_session;
 mod spares;
 mod throttle;
 mod unsupported;
+mod worker_pace;
 
 use flumen_kafka::Api;
 use flumen_model::Error;

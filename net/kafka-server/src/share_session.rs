@@ -2,6 +2,7 @@
 //! acquired records. A session ends with its connection. No I/O.
 
 use crate::KafkaResult;
+use crate::worker_pace::WorkerPace;
 use flumen_engine::groups::ShareGroup;
 use flumen_engine::shares::{AcknowledgeType, Holder, Member};
 use flumen_io::Mono;
@@ -11,6 +12,7 @@ use flumen_model::node::limits::NAME_BYTES_MAX;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
 
 /// The special epochs that open and close a session.
 const INITIAL_EPOCH: i32 = 0;
@@ -48,6 +50,8 @@ pub(crate) struct ShareSession {
     pub(crate) isolation_valid_until: Mono,
     /// The shortest acquisition lock duration among the session's topics.
     pub(crate) lock_ms: i32,
+    /// It limits the fetches from an ordered queue.
+    pub(crate) pace: WorkerPace,
 }
 
 impl ShareSessions {
@@ -132,6 +136,7 @@ impl ShareSession {
             refresh_at: Mono::default(),
             isolation_valid_until: Mono::default(),
             lock_ms: 0,
+            pace: WorkerPace::default(),
         }
     }
 
@@ -143,6 +148,20 @@ impl ShareSession {
                     + self.started.len()
                     + self.acquired_from.len()
                     + 3 * self.group.topics.len())
+    }
+
+    pub(crate) fn lock(&self) -> Duration {
+        Duration::from_millis(self.lock_ms.unsigned_abs().into())
+    }
+
+    /// Updates the worker's pace with its acknowledgements.
+    pub(crate) fn record_verdicts(&mut self, verdicts: &[(Offset, Offset, AcknowledgeType)], now: Mono) {
+        for (first, end, verdict) in verdicts {
+            match verdict {
+                AcknowledgeType::Renew => self.pace.record_renewal(),
+                _ => self.pace.record_finished(end.0 - first.0, self.lock(), now),
+            }
+        }
     }
 
     /// Whether the coordinator has recorded that the group reads a topic. No partition may hold state for the

@@ -92,13 +92,14 @@ fn queue_risks<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
     let all = queues.map(|queue| (queue.name.as_str(), QueueRisks::of(&shard.jobs().shares, queue)));
     all.filter(|(_, risks)| *risks != QueueRisks::default())
         .take(TOPICS_NAMED_MAX)
-        .map(|(name, QueueRisks { other_groups, stalled, full, awaiting_deleted, keys })| {
+        .map(|(name, QueueRisks { other_groups, stalled, full, awaiting_deleted, expiring_locks, keys })| {
             let other_groups = Vec::from_iter(other_groups.into_iter().take(PARTITIONS_NAMED_MAX));
             let risks = json!({
                 "other_groups": other_groups,
                 "stalled": stalled,
                 "full": full,
                 "awaiting_deleted": awaiting_deleted,
+                "expiring_locks": expiring_locks,
                 "keys": keys,
             });
             (name, risks)

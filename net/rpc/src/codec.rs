@@ -263,6 +263,7 @@ kinds! {
     106 ReleaseMarkers;
     112 ReadFinishedJobs;
     113 StoreFinishedJobs;
+    114 CloseShareSession;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

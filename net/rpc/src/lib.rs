@@ -58,6 +58,7 @@ pub use request::{
 pub use router::{CONTROLLER, Message, Router, needs_validation, shutting_down};
 pub use security::{ChangeSecurity, SecurityChanged};
 pub use share::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared, ShareAcquireParams,
+    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ResetShared,
+    ShareAcquireParams,
 };
 pub use watched_fetch::{PartitionRead, WatchedFetches};

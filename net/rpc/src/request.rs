@@ -17,7 +17,9 @@ use crate::queue::{
     Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus, ScanJobs,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
-use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
+use crate::share::{
+    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ResetShared,
+};
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
@@ -385,6 +387,7 @@ requests! {
     Acquire(Acquire) -> AcquiredRecords;
     Acknowledge(Acknowledge) -> ();
     LeaveQueue(LeaveQueue) -> ();
+    CloseShareSession(CloseShareSession) -> ();
     CountQueues(CountQueues) -> Vec<Result<QueueStatus>>;
     AcquireShared(AcquireShared) -> AcquireOutcome;
     AcknowledgeShared(AcknowledgeShared) -> ();

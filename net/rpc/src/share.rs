@@ -45,6 +45,15 @@ pub struct AcknowledgeShared {
     pub acknowledge: Acknowledge,
 }
 
+/// Like [`crate::LeaveQueue`], for a member that has closed its session. Its locks end at once in every queue.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct CloseShareSession {
+    /// The partition.
+    pub raft_group: RaftGroupId,
+    /// The session's connection.
+    pub connection: u64,
+}
+
 /// Requests a share group's status in partitions; `None` where the group has not started.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct CountShared {

@@ -80,6 +80,7 @@ dispatch! {
         AcquireShared => acquire_shared,
         Acknowledge => acknowledge,
         LeaveQueue => leave_queue,
+        CloseShareSession => close_share_session,
         AcknowledgeShared => acknowledge_shared,
         ReplicaReport => replica_report,
         ElectPreferred => elect,

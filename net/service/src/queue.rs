@@ -196,7 +196,7 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn leave_queue(self: Rc<Self>, request: LeaveQueue) -> Result<()> {
         let partition = self.partition(request.raft_group, None)?;
-        self.shard.jobs().shares.leave_queue(&partition, request.connection).await
+        self.shard.jobs().shares.leave_queue(&partition, request.connection, true).await
     }
 
     pub(crate) async fn count_queues(

@@ -10,8 +10,8 @@ use flumen_engine::{Feature, Partition};
 use flumen_io::IoBackend;
 use flumen_model::Result;
 use flumen_rpc::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, ChangeMetadata, CountShared, QueueStatus, ResetShared,
-    single_result,
+    AcknowledgeShared, AcquireOutcome, AcquireShared, ChangeMetadata, CloseShareSession, CountShared,
+    QueueStatus, ResetShared, single_result,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -65,6 +65,11 @@ impl<B: IoBackend> ShardService<B> {
         let acknowledgements = acknowledge.ranges();
         self.shard.jobs().shares.check_acquired(&partition, &share, acknowledge.member, &acknowledgements)?;
         self.shard.jobs().shares.acknowledge(&partition, &share, acknowledge.member, &acknowledgements).await
+    }
+
+    pub(crate) async fn close_share_session(self: Rc<Self>, request: CloseShareSession) -> Result<()> {
+        let partition = self.partition(request.raft_group, None)?;
+        self.shard.jobs().shares.leave_queue(&partition, request.connection, false).await
     }
 
     pub(crate) async fn count_shared(

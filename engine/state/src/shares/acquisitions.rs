@@ -125,6 +125,8 @@ enum Slot {
         /// The lock duration that a renewal grants.
         lock: Duration,
         deliveries: u8,
+        /// Its connection has broken since the last renewal.
+        is_disconnected: bool,
     },
     /// This state is being committed.
     Committing(RecordState),
@@ -352,7 +354,14 @@ impl Acquisitions {
                 acquired.push(Acquired { first, end, deliveries });
                 self.slots.insert(
                     first..end,
-                    Slot::Acquired { holder, since, until, lock: rules.lock, deliveries },
+                    Slot::Acquired {
+                        holder,
+                        since,
+                        until,
+                        lock: rules.lock,
+                        deliveries,
+                        is_disconnected: false,
+                    },
                 );
                 self.next = self.next.max(end);
             }
@@ -413,7 +422,10 @@ impl Acquisitions {
                         if holder.member == member =>
                     {
                         let until = now.mono.plus(lock).min(since.plus(HELD_MAX));
-                        renewed.push((part, Slot::Acquired { holder, since, until, lock, deliveries }));
+                        renewed.push((
+                            part,
+                            Slot::Acquired { holder, since, until, lock, deliveries, is_disconnected: false },
+                        ));
                     }
                     (Slot::Acquired { holder, deliveries, .. }, _) if holder.member == member => {
                         states.push((part, state(*ack_type, deliveries, rules, now.wall)));
@@ -454,8 +466,10 @@ impl Acquisitions {
             Slot::Acquired { holder, deliveries, .. } if ended == Some(holder.connection) => {
                 Some((range.clone(), state(AcknowledgeType::Release(Some(0)), deliveries, rules, now.wall)))
             }
-            Slot::Acquired { until, deliveries, .. } if until <= now.mono => {
-                Some((range.clone(), state(AcknowledgeType::Release(None), deliveries, rules, now.wall)))
+            Slot::Acquired { until, deliveries, is_disconnected, .. } if until <= now.mono => {
+                // After a disconnect, the grace period has been the delay.
+                let release = AcknowledgeType::Release(is_disconnected.then_some(0));
+                Some((range.clone(), state(release, deliveries, rules, now.wall)))
             }
             _ => None,
         };

@@ -32,6 +32,13 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
                  leader cannot read that job's key; wait until the job or its lock ends, or stop its worker"
             )
         }));
+        warnings.extend(list("expiring_locks").next().map(|partition| {
+            format!(
+                "locks keep expiring in {queue}/{partition}, so a job can run again after the next one with its \
+                 key; raise queue.lock.ms above the longest job, lower the workers' max.poll.records, or find the \
+                 worker that keeps failing"
+            )
+        }));
         for (hash, partition) in list("keys").map(|key| (number(key, "/0"), number(key, "/1"))) {
             if partition_of_key.insert((queue, hash), partition).is_some_and(|other| other != partition) {
                 warnings.insert(format!(

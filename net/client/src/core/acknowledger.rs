@@ -17,6 +17,8 @@ use std::time::Duration;
 const LOCK_MS_DEFAULT: u64 = 30_000;
 /// The number of renewals per lock duration.
 const RENEWALS: u32 = 3;
+/// After a broken connection, the leader of an ordered queue waits only 5 s for a renewal.
+const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// How often `queue.lock.ms` is read: the queue can be altered or recreated.
 const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -234,7 +236,7 @@ impl Acknowledger {
     }
 
     fn renew_at(&self) -> Option<Moment> {
-        let interval = (Duration::from_millis(self.lock_ms) / RENEWALS).min(LOCK_REFRESH_INTERVAL);
+        let interval = (Duration::from_millis(self.lock_ms) / RENEWALS).min(RENEWAL_INTERVAL_MAX);
         (!self.held.is_empty()).then(|| self.renewed_at.plus(interval))
     }
 

@@ -52,6 +52,25 @@ fn a_running_job_keeps_its_key_through_a_restart_of_the_node() {
 }
 
 #[test]
+fn a_worker_that_has_lost_its_lock_does_not_start_the_running_job_again() {
+    let (_directory, node) = queue_with("17:new\n17:amend\n");
+    node.ok(&words("topic alter q --set queue.lock.ms=1000"));
+    let files = tempfile::tempdir().unwrap();
+    let command = "cat >> started; echo >> started; until [ -e go ]; do sleep 0.05; done";
+    let mut worker = node.command(&words("queue consume q --parallel 4 --exec"));
+    let worker = ChildGuard(worker.arg(command).current_dir(files.path()).spawn().unwrap());
+    let started = || std::fs::read_to_string(files.path().join("started")).unwrap_or_default();
+    until("the job has started", || started() == "new\n");
+    send_signal(worker.0.id(), "STOP");
+    until("its lock has expired", || !states(&node, "").contains("running"));
+    send_signal(worker.0.id(), "CONT");
+    until("the worker has it again", || states(&node, "").contains("0:running"));
+    std::fs::write(files.path().join("go"), "").unwrap();
+    until("both jobs have ended", || states(&node, "").is_empty());
+    assert_eq!(started(), "new\namend\n");
+}
+
+#[test]
 fn a_killed_worker_takes_its_command_with_it() {
     let (_directory, node) = queue_with("17:new\n17:amend\n");
     let files = tempfile::tempdir().unwrap();
@@ -68,7 +87,7 @@ fn a_killed_worker_takes_its_command_with_it() {
 #[test]
 fn a_killed_worker_that_leads_its_process_group_takes_its_command_with_it() {
     let (_directory, node) = queue_with("17:new\n");
-    node.ok(&words("topic alter q --set queue.deliveries.max=255"));
+    node.ok(&words("topic alter q --set queue.deliveries.max=255 --set queue.lock.ms=1000"));
     // The kernel's hangup races with the watchdog, and `timeout` moves to a process group that it does not
     // reach.
     let job = "timeout 600 sh -c 'echo $$ > pid.new; mv pid.new pid; exec sleep 600'";

@@ -24,8 +24,8 @@ use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::security::{Operation, QuotaKind};
 use flumen_model::{RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use flumen_rpc::{
-    Acknowledge, AcknowledgeShared, AcquiredRecords, LeaveQueue, REFUSED_WAIT, ShareAcquireParams,
-    single_result,
+    Acknowledge, AcknowledgeShared, AcquiredRecords, CloseShareSession, LeaveQueue, REFUSED_WAIT,
+    ShareAcquireParams, single_result,
 };
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -87,9 +87,9 @@ async fn in_session<B: IoBackend>(
         backend.sleep(wait_of(&request)).await;
         return Err(codes::SHARE_SESSION_LIMIT_REACHED);
     }
-    let mut reply = acknowledge(context, api, &request, &session).await;
+    let mut reply = acknowledge(context, api, &request, &mut session).await;
     if request.epoch == FINAL_EPOCH {
-        end_share_session(context, session).await;
+        close_share_session(context, session).await;
         return Ok(reply);
     }
     if request.records_max > 0 && request.bytes_max > 0 {
@@ -163,7 +163,16 @@ fn release<B: IoBackend>(
     drop(context.server.backend().spawn(context.router().call(shard, leave)));
 }
 
-/// Releases the member's acquired records, so that other members get them at once.
+/// Releases the records of a member that says it has finished.
+async fn close_share_session<B: IoBackend>(context: &RequestContext<B>, session: ShareSession) {
+    for (shard, raft_group) in session.acquired_from {
+        let close = CloseShareSession { raft_group, connection: session.holder.connection };
+        // If this request fails, the acquisition locks expire soon anyway.
+        let _ = context.router().call(shard, close).await;
+    }
+}
+
+/// Releases the records of a member that may still be running them, in an ordered queue after a grace period.
 pub(crate) async fn end_share_session<B: IoBackend>(context: &RequestContext<B>, session: ShareSession) {
     for (shard, raft_group) in session.acquired_from {
         if context.shard().jobs().shares.keeps_locks(raft_group) {
@@ -201,7 +210,7 @@ async fn acknowledge<B: IoBackend>(
     context: &RequestContext<B>,
     api: Api,
     request: &ShareRequest,
-    session: &ShareSession,
+    session: &mut ShareSession,
 ) -> ShareReply {
     let mut reply = ShareReply::default();
     let mut requested = Vec::new();
@@ -214,6 +223,7 @@ async fn acknowledge<B: IoBackend>(
             (Err(code), _) => part.acknowledged = KafkaError(code, None),
             (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
             (Ok((shard, raft_group)), Ok(verdicts)) => {
+                session.record_verdicts(&verdicts, context.server.backend().now());
                 let acknowledge =
                     Acknowledge { raft_group, member: session.holder.member, acknowledgements: verdicts };
                 let acknowledge = AcknowledgeShared { share: request.group.as_str().into(), acknowledge };
@@ -262,11 +272,13 @@ async fn acquire<B: IoBackend>(
     }
     session.rotation = session.rotation.wrapping_add(1);
     let terms = session.group.terms_at(UnixMillis(context.server.backend().wall_ms()));
+    let requested = request.records_max.unsigned_abs();
+    let is_ordered = context.view().topic(&request.group).is_some_and(|own| own.settings.orders_by_key());
     let acquire_request = ShareAcquireParams {
         share: Share { name: request.group.as_str().into(), terms },
         holder: session.holder,
         raft_groups: rotated(by_shard, session.rotation),
-        records_max: request.records_max.unsigned_abs(),
+        records_max: if is_ordered { session.pace.limit(requested) } else { requested },
         bytes_max: context.fetch_bytes_max(request.bytes_max),
         whole_batches: request.whole_batches,
     };
@@ -292,6 +304,7 @@ async fn acquire<B: IoBackend>(
         part.acquired =
             acquired.iter().map(|acquired| (acquired.first..acquired.end, acquired.deliveries)).collect();
         let count = acquired.iter().map(|range| range.end.0 - range.first.0).sum();
+        session.pace.record_sent(count, session.lock(), context.server.backend().now());
         context.traffic.sent(context.shard(), raft_group, Traffic::acquired(&records, count));
         part.records = records;
     }

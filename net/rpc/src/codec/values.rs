@@ -23,7 +23,9 @@ use crate::request::{
     TransferLeadership,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
-use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
+use crate::share::{
+    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ResetShared,
+};
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
@@ -114,7 +116,7 @@ archived! {
     AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers,
     ReleaseMarkers,
     DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
-    ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs,
+    ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs, CloseShareSession,
     // Responses.
     JobPage, FinishedPage, (u64, u64),
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,

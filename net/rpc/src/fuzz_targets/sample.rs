@@ -21,7 +21,9 @@ use crate::request::{
     PreviewRetention, Producers, TransferLeadership,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
-use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
+use crate::share::{
+    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ResetShared,
+};
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
@@ -177,6 +179,7 @@ structs! {
     AcquiredRecords { raft_group acquired records }
     Acknowledge { raft_group member acknowledgements }
     LeaveQueue { raft_group connection }
+    CloseShareSession { raft_group connection }
     Holder { member connection }
     QueueStatus { counts first end since }
     Counts { ready acquired waiting dead }

@@ -104,17 +104,17 @@ impl Worker {
     }
 
     /// Acquires a record and disconnects. Returns whether the same leader redelivers it to a new session well
-    /// before its lock expires.
+    /// before its lock expires. An ordered queue waits for the worker's return, here until the lock's end.
     pub(super) async fn redelivers_after_disconnect(&mut self) -> bool {
         self.acquire(1).await;
         let Some(had) = self.held.first().copied() else { return false };
         self.disconnect();
-        self.queue.context.backend.sleep(LOCK / 10).await;
+        self.queue.context.backend.sleep(if self.queue.has_keys { 2 * LOCK } else { LOCK / 10 }).await;
         self.acquire(1).await;
         let is_back = self.held.iter().any(|new| (new.offset, new.term) == (had.offset, had.term));
         let is_early = self.now() < had.requested_at.plus(LOCK);
         self.acknowledge(self.held.len(), AckType::Accept).await;
-        is_back && is_early
+        is_back && (is_early || self.queue.has_keys)
     }
 
     fn now(&self) -> Mono {

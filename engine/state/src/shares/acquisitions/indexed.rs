@@ -382,7 +382,14 @@ impl IndexedJobs<'_> {
             self.inherited.remove(&(first..end));
             self.slots.insert(
                 first..end,
-                Slot::Acquired { holder, since, until: since.plus(lock), lock, deliveries },
+                Slot::Acquired {
+                    holder,
+                    since,
+                    until: since.plus(lock),
+                    lock,
+                    deliveries,
+                    is_disconnected: false,
+                },
             );
         }
         count

@@ -24,7 +24,14 @@ impl InheritedLocks {
                 let since = Mono(now.0.saturating_sub(1));
                 slots.insert(
                     range.clone(),
-                    Slot::Acquired { holder, since, until: now.plus(lock), lock, deliveries },
+                    Slot::Acquired {
+                        holder,
+                        since,
+                        until: now.plus(lock),
+                        lock,
+                        deliveries,
+                        is_disconnected: false,
+                    },
                 );
                 holders.insert(range.clone(), holder);
             }
@@ -77,6 +84,22 @@ impl Acquisitions {
             }
             _ => log_start,
         }
+    }
+
+    /// Lets the locks of a broken connection end at `latest`, unless their worker renews them first. It may be
+    /// healthy, and still running their jobs.
+    pub fn shorten_locks(&mut self, connection: u64, latest: Mono) {
+        let mut shortened = Vec::new();
+        for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
+            if let Slot::Acquired { holder, until, is_disconnected, .. } = &mut slot
+                && holder.connection == connection
+                && !self.inherited.contains(range.start)
+            {
+                (*until, *is_disconnected) = (latest.min(*until), true);
+                shortened.push((range.clone(), slot));
+            }
+        }
+        self.slots.extend(shortened);
     }
 
     /// The states that replicate the locks from before the queue had its order; `None` once they are

@@ -98,3 +98,22 @@ fn a_member_of_a_deleted_queue_acknowledges_nothing_in_its_successor_and_is_assi
         assert_eq!(member.acquire(9, 0).await, [(0, 0, 0, 1)]);
     });
 }
+
+#[test]
+fn a_member_of_an_ordered_queue_starts_with_one_job_and_only_a_clean_close_releases_it_at_once() {
+    on_a_node(|fixture| async move {
+        fixture.create(1, &[("queue", "true"), ("queue.order", "key")]).await;
+        fixture.produce(0, 20).await;
+        let mut closing = fixture.member(TOPIC).await;
+        assert_eq!(closing.acquire(500, 100).await, [(0, 0, 0, 1)]);
+        assert_eq!(closing.acknowledge(0, 0, &[ACCEPT]).await, 0);
+        assert_eq!(closing.acquire(2, 0).await, [(0, 1, 2, 1)], "it gets no more than it requests");
+        closing.epoch = -1;
+        assert_eq!(closing.acknowledge(1, 1, &[ACCEPT]).await, 0);
+        let mut broken = fixture.member(TOPIC).await;
+        assert_eq!(broken.acquire(9, 0).await, [(0, 2, 2, 2)]);
+        drop(broken);
+        fixture.sleep_ms(1000).await;
+        assert_eq!(fixture.member(TOPIC).await.acquire(9, 0).await, [(0, 3, 3, 1)]);
+    });
+}

@@ -145,8 +145,27 @@ fn a_later_worker_continues_a_key_at_the_job_that_a_disconnected_worker_held() {
         let gone = Worker::new(&jobs.backend, jobs.place, 2).await;
         assert_eq!(gone.acquire(9, 0).await.lent.len(), 2, "an empty key is a key");
         drop(gone);
+        jobs.sleep(4).await;
+        assert_eq!(jobs.take(0).await, [], "the worker may be healthy");
         jobs.sleep(2).await;
         assert_eq!(jobs.take(0).await, [(0, 2), (2, 2)]);
+    });
+}
+
+#[test]
+fn a_worker_that_reconnects_and_renews_keeps_its_job() {
+    with_jobs(&MemWorld::new(), &[ORDERED], async |jobs| {
+        jobs.produce("a a").await;
+        let before = Worker::new(&jobs.backend, jobs.place, 2).await;
+        before.acquire(9, 0).await;
+        drop(before);
+        jobs.sleep(2).await;
+        let after = Worker::new(&jobs.backend, jobs.place, 2).await;
+        after.acknowledge(0, 1, Verdict::Renew).await.unwrap();
+        jobs.sleep(20).await;
+        assert_eq!(jobs.take(0).await, []);
+        after.acknowledge(0, 1, Verdict::Accept).await.unwrap();
+        assert_eq!(jobs.take(0).await, [(1, 1)]);
     });
 }
 
@@ -299,4 +318,21 @@ fn a_worker_downloads_only_its_own_jobs_of_an_uncompressed_batch() {
             [0, 2, 3].map(|offset| (offset, "job".to_owned()))
         );
     });
+}
+
+#[test]
+fn the_status_names_a_partition_whose_locks_keep_expiring() {
+    with_jobs(
+        &MemWorld::new(),
+        &[ORDERED, ("queue.lock.ms", "1000"), ("queue.deliveries.max", "99")],
+        async |jobs| {
+            jobs.produce("a").await;
+            for expiries in 1..=5 {
+                assert_eq!(jobs.take(30_000).await, [(0, expiries)]);
+                jobs.sleep(2).await;
+                let status = jobs.worker.connection.call(&flumen_wire::StatusRequest {}).await.unwrap().json;
+                assert_eq!(status.contains(r#""expiring_locks":[0]"#), expiries == 5, "{status}");
+            }
+        },
+    );
 }

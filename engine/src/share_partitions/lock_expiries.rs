@@ -1,0 +1,31 @@
+//! The partitions of ordered queues whose locks keep expiring. Such a job may run again after its successor. No
+//! I/O.
+
+use flumen_io::Mono;
+use flumen_model::RaftGroupId;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// Locks keep expiring if they have at this many times within the window. A crashed worker causes one.
+const TIMES: usize = 5;
+const WINDOW: Duration = Duration::from_secs(300);
+
+/// The last times at which locks have expired, for each partition.
+#[derive(Default)]
+pub(super) struct LockExpiries(BTreeMap<RaftGroupId, VecDeque<Mono>>);
+
+impl LockExpiries {
+    pub(super) fn record(&mut self, raft_group: RaftGroupId, now: Mono) {
+        if !self.0.contains_key(&raft_group) {
+            self.0.retain(|_, times| times.front().is_some_and(|last| now.since(*last) <= WINDOW));
+        }
+        let times = self.0.entry(raft_group).or_default();
+        times.truncate(TIMES - 1);
+        times.push_front(now);
+    }
+
+    pub(super) fn are_frequent(&self, raft_group: RaftGroupId, now: Mono) -> bool {
+        let oldest = self.0.get(&raft_group).and_then(|times| times.get(TIMES - 1));
+        oldest.is_some_and(|oldest| now.since(*oldest) <= WINDOW)
+    }
+}

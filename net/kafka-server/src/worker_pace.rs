@@ -1,0 +1,92 @@
+//! The number of jobs that a Kafka worker of an ordered queue gets at once. No I/O.
+//!
+//! Such a worker runs its jobs one after another, and most cannot renew their locks. A job whose lock expires
+//! while it waits in the worker runs again elsewhere, and then out of order. So a worker gets only as many jobs
+//! as it has shown that it finishes well within their lock.
+
+use flumen_io::Mono;
+use std::time::Duration;
+
+/// A worker gets the jobs that it finishes in 1/n of the lock time, because later jobs may be slower.
+const LOCK_DIVISOR: u32 = 4;
+/// It gets at most this many times the jobs from which its pace is known.
+const GROWTH: u64 = 4;
+
+/// The measured pace of one share session.
+#[derive(Debug)]
+pub(crate) struct WorkerPace {
+    allowed: u64,
+    held: u64,
+    /// When it got jobs while it held none, and how many it has finished since.
+    busy_since: Mono,
+    finished: u64,
+    renews: bool,
+}
+
+impl Default for WorkerPace {
+    fn default() -> WorkerPace {
+        WorkerPace { allowed: 1, held: 0, busy_since: Mono::default(), finished: 0, renews: false }
+    }
+}
+
+impl WorkerPace {
+    /// The jobs that a request for `requested` may acquire.
+    pub(crate) fn limit(&self, requested: u32) -> u32 {
+        match self.renews {
+            true => requested,
+            false => self.allowed.saturating_sub(self.held).max(1).min(requested.into()) as u32,
+        }
+    }
+
+    pub(crate) fn record_sent(&mut self, jobs: u64, lock: Duration, now: Mono) {
+        // Jobs that were never acknowledged have lost their locks by now.
+        if self.held == 0 || now.since(self.busy_since) > lock {
+            (self.held, self.busy_since, self.finished) = (0, now, 0);
+        }
+        self.held += jobs;
+    }
+
+    pub(crate) fn record_finished(&mut self, jobs: u64, lock: Duration, now: Mono) {
+        let jobs = jobs.min(self.held);
+        if jobs == 0 {
+            return;
+        }
+        self.held -= jobs;
+        self.finished += jobs;
+        let per_job = now.since(self.busy_since).as_nanos() / u128::from(self.finished);
+        let fitting = ((lock / LOCK_DIVISOR).as_nanos() / per_job.max(1)) as u64;
+        self.allowed = fitting.min(self.allowed.max(GROWTH * self.finished));
+    }
+
+    /// A worker that renews its locks may run long jobs in parallel, so it gets what it requests.
+    pub(crate) fn record_renewal(&mut self) {
+        self.renews = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOCK: Duration = Duration::from_secs(30);
+
+    /// The sizes of a worker's fetches, whose jobs take these times.
+    fn fetches(job_ms: &[u64]) -> Vec<u32> {
+        let (mut pace, mut now) = (WorkerPace::default(), Mono(0));
+        let fetch = |ms: &u64| {
+            let jobs = pace.limit(500);
+            pace.record_sent(jobs.into(), LOCK, now);
+            now = now.plus(Duration::from_millis(ms * u64::from(jobs)));
+            pace.record_finished(jobs.into(), LOCK, now);
+            jobs
+        };
+        job_ms.iter().map(fetch).collect()
+    }
+
+    #[test]
+    fn a_worker_starts_with_one_job_and_gets_what_fits_a_quarter_of_the_lock() {
+        assert_eq!(fetches(&[1; 7]), [1, 4, 16, 64, 256, 500, 500]);
+        assert_eq!(fetches(&[1000; 4]), [1, 4, 7, 7]);
+        assert_eq!(fetches(&[1, 1, 20_000, 20_000]), [1, 4, 16, 1]);
+    }
+}
