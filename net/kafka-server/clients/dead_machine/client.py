@@ -1,8 +1,10 @@
 """A librdkafka client with default timeouts that prints its events: client.py ROLE SERVERS NAME TOPIC [SETTING=VALUE...]
 
-The lines are `record PARTITION VALUE` for a delivery or an ack, `rebalance`, and `error TEXT`, each after its time."""
+The lines are `record PARTITION VALUE` for a delivery or an ack, `rebalance`, and `error TEXT`, each after its time.
+A `rejoiner` prints `rejoin` at SIGUSR1, and subscribes again."""
 
 import itertools
+import signal
 import sys
 import time
 
@@ -31,14 +33,24 @@ def produce():
 
 def consume():
     consumer = Consumer(settings | {"group.id": name, "auto.offset.reset": "earliest"})
-    if role == "member":
+    signals = []
+    signal.signal(signal.SIGUSR1, lambda number, _: signals.append(number))
+
+    def subscribe():
         consumer.subscribe([topic], on_assign=lambda *_: report("rebalance"))
+
+    if role in ("member", "rejoiner"):
+        subscribe()
     else:
         partitions = consumer.list_topics(topic).topics[topic].partitions
         consumer.assign([TopicPartition(topic, number, OFFSET_BEGINNING) for number in partitions])
     while True:
         for message in consumer.consume(100, 0.05):
             report_record(message.error(), message)
+        if signals and signals.pop():
+            report("rejoin")
+            consumer.unsubscribe()
+            subscribe()
         if role == "caller":
             try:
                 consumer.get_watermark_offsets(TopicPartition(topic, 0), timeout=30)

@@ -17,7 +17,7 @@ from node import Cluster, soon
 
 CLIENTS = os.environ["CLIENTS"]
 PYTHON = [sys.executable, Path(__file__).with_name("client.py")]
-# The newest versions, and the oldest that the default applies to.
+# The newest versions, and the oldest librdkafka that the default applies to.
 LIBRDKAFKA = {"librdkafka": PYTHON, "librdkafka-2.10": ["env", f"PYTHONPATH={CLIENTS}/confluent-kafka-2.10", *PYTHON]}
 JAVA = {
     f"java-{version}": ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{CLIENTS}/java-{version}:{CLIENTS}/java-{version}/*", "Survivor"]
@@ -57,7 +57,9 @@ class Site(ExitStack):
         self.outputs[name] = Path(self.cluster.nodes[0].directory.name) / name
         with self.outputs[name].open("w") as output:
             command = [*program, role, servers or self.cluster.kafka, name, topic, *settings]
-            self.callback(self.enter_context(subprocess.Popen(command, stdout=output, stderr=subprocess.DEVNULL)).kill)
+            process = self.enter_context(subprocess.Popen(command, stdout=output, stderr=subprocess.DEVNULL))
+        self.callback(process.kill)
+        return process
 
     def run_all(self):
         for name, program in LIBRDKAFKA.items():
@@ -119,7 +121,7 @@ class Site(ExitStack):
 
 
 def longest_avoidable(stalls):
-    """A Java consumer sends its one refresh to the dead node about half the time, and then waits as it would have anyway."""
+    """By default, the nodes leave Java's consumers to their own timeouts."""
     return max(stall for name, stall in stalls.items() if "calm" in name or not name.startswith("java"))
 
 
@@ -143,6 +145,27 @@ def a_node_that_keeps_returning_harms_no_client(*_):
         site.run_all()
         site.run("java-producer", JAVA["java-4.3.1"], "producer", "orders")
         site.freeze(4.5, 3.5, 6, 2)
+
+
+def a_rebalance_soon_after_a_death_is_not_delayed(*_):
+    with Site() as site:
+        site.start()
+        site.run("feeder", PYTHON, "producer", "orders", IDEMPOTENT)
+        members = {
+            f"{name}-{number}": site.run(f"{name}-{number}", program, "rejoiner", "orders")
+            for name, program in LIBRDKAFKA.items()
+            for number in range(8)
+        }
+        assert not site.wait_for_all(0)
+        with frozen(site.victim):
+            for member in members.values():
+                time.sleep(0.6)
+                member.send_signal(signal.SIGUSR1)
+            time.sleep(STALL_SECONDS_MAX)
+            for name in members:
+                [(began,)], (assigned,) = site.events(name, "rejoin"), site.events(name, "rebalance")[-1]
+                print(f"    {name}: {assigned - began:.1f} s", flush=True)
+                assert assigned > began, f"{name} has no new assignment"
 
 
 def flap(fault):
@@ -179,6 +202,7 @@ SCENARIOS = [
     clients_recover_long_before_their_timeouts,
     a_dead_coordinator_costs_no_client_a_record_or_a_rebalance,
     a_node_that_keeps_returning_harms_no_client,
+    a_rebalance_soon_after_a_death_is_not_delayed,
     a_flapping_link_harms_no_client,
     a_node_that_keeps_losing_only_its_peers_harms_no_client,
     a_java_producer_recovers_by_a_rebootstrap_through_a_live_node,

@@ -5,11 +5,8 @@ use flumen_kafka::Api;
 use flumen_model::node::live::ClientFailover;
 use std::cell::Cell;
 
-/// The oldest versions with which the client suite has shown that a disconnect does no harm.
-const JAVA_MIN: (u32, u32) = (3, 9);
+/// The oldest version with which the client suite has shown that a disconnect does no harm.
 const LIBRDKAFKA_MIN: (u32, u32) = (2, 10);
-/// A client with more offset lookups than a start needs makes them regularly.
-const LOOKUPS_OF_A_START: u8 = 2;
 
 /// The use of a connection, in the order of the care that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +28,6 @@ pub(crate) struct ClientProfile {
     role: Cell<Role>,
     connected_at: Mono,
     metadata_at: Cell<Option<Mono>>,
-    offset_lookups: Cell<u8>,
     /// The connection closes in place of its next fetch.
     ends_at_next_fetch: Cell<bool>,
 }
@@ -42,7 +38,6 @@ impl ClientProfile {
             role: Cell::new(Role::Unknown),
             connected_at: now,
             metadata_at: Cell::new(None),
-            offset_lookups: Cell::new(0),
             ends_at_next_fetch: Cell::new(false),
         }
     }
@@ -50,9 +45,6 @@ impl ClientProfile {
     /// Records a request other than Produce.
     #[inline]
     pub(crate) fn record_request(&self, api: Api) {
-        if api == Api::ListOffsets {
-            self.offset_lookups.set(self.offset_lookups.get().saturating_add(1));
-        }
         self.raise(match api {
             Api::Fetch => Role::Consumer,
             // Clients send these to any broker, and retry them.
@@ -102,7 +94,7 @@ impl ClientProfile {
     /// lookup may wait behind its current fetch. If that failed, it would wait for a refresh of the metadata,
     /// which can go to the dead node.
     pub(super) fn defer_disconnect(&self, software: &str) -> bool {
-        self.ends_at_next_fetch.set(self.role.get() == Role::Consumer && java_version(software).is_some());
+        self.ends_at_next_fetch.set(self.role.get() == Role::Consumer && is_java(software));
         self.ends_at_next_fetch.get()
     }
 
@@ -112,7 +104,7 @@ impl ClientProfile {
     }
 
     pub(super) fn is_java_producer(&self, software: &str) -> bool {
-        self.has_produced() && java_version(software).is_some()
+        self.has_produced() && is_java(software)
     }
 
     /// Whether the setting allows closing the connection of a client with this name and version.
@@ -121,19 +113,16 @@ impl ClientProfile {
         match (mode, self.role.get()) {
             (ClientFailover::Off, _) | (_, Role::Unknown | Role::Protected) => false,
             (ClientFailover::All | ClientFailover::Rebootstrap, _) => true,
-            (ClientFailover::Safe, Role::Consumer) => {
-                let is_java = java_version(software) >= Some(JAVA_MIN);
-                is_librdkafka || (is_java && self.offset_lookups.get() <= LOOKUPS_OF_A_START)
-            }
-            // Java's producer would keep waiting for the requests that it has sent to the dead node.
-            (ClientFailover::Safe, Role::IdempotentProducer) => is_librdkafka,
+            // Java's producer would keep waiting for the dead node. Its consumer may send its refresh there, and
+            // its next rebalance or offset lookup then waits for that.
+            (ClientFailover::Safe, Role::Consumer | Role::IdempotentProducer) => is_librdkafka,
             (ClientFailover::Safe, Role::OtherProducer) => false,
         }
     }
 }
 
-fn java_version(software: &str) -> Option<(u32, u32)> {
-    major_and_minor(software.strip_prefix("apache-kafka-java ")?)
+fn is_java(software: &str) -> bool {
+    software.starts_with("apache-kafka-java ")
 }
 
 /// Confluent's bindings append the library's version to their own.
@@ -164,25 +153,16 @@ mod tests {
     }
 
     #[test]
-    fn by_default_only_tested_consumers_and_idempotent_librdkafka_producers_are_disconnected() {
+    fn by_default_only_consumers_and_idempotent_producers_of_librdkafka_are_disconnected() {
         let fetch = |profile: &ClientProfile| profile.record_request(Api::Fetch);
         for software in [JAVA, PYTHON, "librdkafka 2.10.0"] {
-            assert_eq!(closes(software, fetch), [true, true], "{software}");
+            assert_eq!(closes(software, fetch), [software != JAVA, true], "{software}");
             assert_eq!(closes(software, |profile| profile.record_batch(false)), [false, true]);
             assert_eq!(closes(software, |profile| profile.record_batch(true)), [software != JAVA, true]);
         }
         for software in ["", "sarama 1.45.0", "librdkafka 2.9.9", "apache-kafka-java 2.8.2", "librdkafka x"] {
             assert_eq!(closes(software, fetch), [false, true], "{software}");
         }
-    }
-
-    #[test]
-    fn a_java_consumer_that_keeps_looking_up_offsets_is_spared() {
-        let requests = |profile: &ClientProfile| {
-            profile.record_request(Api::Fetch);
-            (0..3).for_each(|_| profile.record_request(Api::ListOffsets));
-        };
-        assert_eq!([JAVA, PYTHON].map(|software| closes(software, requests)), [[false, true], [true, true]]);
     }
 
     #[test]
