@@ -10,7 +10,7 @@ use crate::fetch_session::FetchSession;
 use flumen_io::IoBackend;
 use std::cell::Cell;
 
-/// The limit while the core holds too many responses that clients have not read.
+/// The small limit while the core holds too many responses that clients have not read.
 const CONGESTED_BYTES_MAX: usize = 64 * 1024;
 /// A client is catching up if its last response had at least 1/n of the small limit. With several shards,
 /// one partition with a backlog gets only a part of that limit.
@@ -27,6 +27,8 @@ pub(crate) struct FetchSize {
 /// The limit of one response.
 pub(crate) struct FetchLimit {
     pub(crate) bytes_max: usize,
+    /// The part of it that needs no reservation.
+    free_bytes: usize,
     extra: Option<Reservation>,
 }
 
@@ -40,27 +42,26 @@ impl FetchSize {
     ) -> FetchLimit {
         let limits = context.shard().limits();
         let budgets = context.server.budgets();
-        let small = context.fetch_bytes_max(requested);
-        if budgets.unsent.is_exceeded() {
-            return FetchLimit { bytes_max: small.min(CONGESTED_BYTES_MAX), extra: None };
-        }
-        if self.last_bytes.get() < limits.reply_bytes_per_connection_max / CATCHING_UP_DIVISOR
-            || self.has_unsent()
-        {
-            return FetchLimit { bytes_max: small, extra: None };
+        // Clients that stall must not slow the others, which can still reserve more.
+        let is_congested = budgets.unsent.is_exceeded();
+        let free_bytes =
+            if is_congested { CONGESTED_BYTES_MAX } else { limits.reply_bytes_per_connection_max };
+        let small = context.fetch_bytes_max(requested).min(free_bytes);
+        if self.last_bytes.get() < free_bytes / CATCHING_UP_DIVISOR || self.has_unsent() {
+            return FetchLimit { bytes_max: small, free_bytes, extra: None };
         }
         let large = context.large_fetch_bytes_max(requested);
         let wanted = large.min(session.requested_bytes()).saturating_sub(small);
         let extra = budgets.large_fetches.reserve_up_to(wanted);
         // Shards get equal shares of the limit. It need not bind if the partitions' own limits are reserved.
         let bytes_max = if wanted > 0 && extra.bytes() == wanted { large } else { small + extra.bytes() };
-        FetchLimit { bytes_max, extra: Some(extra) }
+        FetchLimit { bytes_max, free_bytes, extra: Some(extra) }
     }
 
     /// Records a response with `bytes` of records, and releases the memory that it does not need.
-    pub(crate) fn record<B: IoBackend>(&self, context: &RequestContext<B>, limit: FetchLimit, bytes: usize) {
+    pub(crate) fn record(&self, limit: FetchLimit, bytes: usize) {
         self.last_bytes.set(bytes);
-        let above = bytes.saturating_sub(context.shard().limits().reply_bytes_per_connection_max);
+        let above = bytes.saturating_sub(limit.free_bytes);
         if let Some(mut extra) = limit.extra.filter(|_| above > 0) {
             extra.set(above);
             self.unsent.set(Some(extra));

@@ -65,7 +65,7 @@ pub(crate) async fn fetch<B: IoBackend>(
         read(context, &request, was_refused, limit.bytes_max, &mut session, &mut routes, &mut fetched)
             .await?;
         let bytes = fetched.iter().map(PartitionResponse::bytes).sum();
-        sessions.fetch_size.record(context, limit, bytes);
+        sessions.fetch_size.record(limit, bytes);
         sessions.last_fetch_failed.set(bytes == 0 && fetched.iter().any(|part| part.error != codes::NONE));
         if !request.rack.is_empty() {
             redirect_to_leaders(context, &request.rack, &session, &mut fetched);

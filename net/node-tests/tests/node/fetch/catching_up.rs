@@ -39,3 +39,30 @@ fn a_consumer_with_a_backlog_gets_all_that_it_requests_in_one_response() {
 fn the_setting_limits_a_large_response() {
     response_sizes(200_000, 150_000..200_001);
 }
+
+#[test]
+fn clients_that_never_read_their_responses_do_not_slow_one_that_does() {
+    let limits = |limits: &mut Limits| {
+        limits.reply_bytes_per_connection_max = 1 << 20;
+        limits.in_flight_bytes_per_shard_max = 1 << 20;
+    };
+    on_a_node(1, limits, move |backend| async move {
+        let client = Client::connect(&backend, 1).await;
+        for _ in 0..90 {
+            client.produce(0, &value(9_900)).await;
+        }
+        let options = FetchOptions { part_bytes_max: 1 << 20, ..FetchOptions::default() };
+        let mut stalled = Vec::new();
+        for _ in 0..20 {
+            let other = Client::connect(&backend, 1).await;
+            let response =
+                flumen_io::local::timeout(&backend, Duration::ZERO, other.fetch(options, &[(0, 0)], &[]));
+            assert!(response.await.is_err());
+            stalled.push(other);
+            backend.sleep(SECOND / 100).await;
+        }
+        assert!(client.fetch(options, &[(0, 0)], &[]).await.bytes <= SMALL, "the core is congested");
+        let next = client.fetch(options, &[(0, 0)], &[]).await.bytes;
+        assert!(next > 2 * SMALL, "{next} bytes");
+    });
+}
