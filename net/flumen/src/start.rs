@@ -19,6 +19,7 @@ use flumen_cli::print;
 use flumen_config::sizing::{self, SizedNode};
 use flumen_config::{Config, LoadedConfig};
 use flumen_http::HttpServer;
+use flumen_model::node::limits::Limits;
 use flumen_model::node::live::NodeSettings;
 use flumen_model::{Code, Error, NodeId, Result};
 use flumen_node::{
@@ -34,6 +35,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use watchdog::{Liveness, Watchdog};
+
+/// The states of this many producers fit the largest frame between nodes.
+const CLUSTER_PRODUCERS_MAX: usize = 350_000;
 
 /// How often the cores' heartbeats are checked.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -142,7 +146,7 @@ fn launch_sized(sized: SizedNode, security: Option<SecurityConfig>) -> Result<Ru
         cluster: cluster_of(config)?,
         security,
         shards,
-        limits: config.limits.clone(),
+        limits: limits_of(config),
         topic_defaults: config.topic.clone(),
         version: env!("CARGO_PKG_VERSION"),
     };
@@ -176,6 +180,20 @@ fn launch_sized(sized: SizedNode, security: Option<SecurityConfig>) -> Result<Ru
             Error::new(Code::LimitReached, format!("failed to start the node's thread: {error}"))
         })?;
     Ok(RunningNode { backend: host, handle, initial_settings, events, work, thread })
+}
+
+/// The configured limits, except one that would keep a replica from ever catching up.
+fn limits_of(config: &Config) -> Limits {
+    let mut limits = config.limits.clone();
+    if config.peer.is_some() && limits.producers_per_partition_max > CLUSTER_PRODUCERS_MAX {
+        tracing::warn!(
+            limit = CLUSTER_PRODUCERS_MAX,
+            "lowered limits.producers_per_partition_max to the most that a snapshot between nodes can hold; spread \
+             a larger fleet over more partitions, by key"
+        );
+        limits.producers_per_partition_max = CLUSTER_PRODUCERS_MAX;
+    }
+    limits
 }
 
 /// The cluster configuration; `None` for a standalone node.
