@@ -83,11 +83,14 @@ static long response_delay_ms;
 static rd_kafka_resp_err_t delay_response(rd_kafka_t *client, int socket, const char *broker, int32_t broker_id, int16_t api,
                                           int16_t version, int32_t correlation_id, size_t bytes, int64_t round_trip,
                                           rd_kafka_resp_err_t error, void *unused) {
+    (void)client, (void)socket, (void)broker, (void)broker_id, (void)api, (void)version, (void)correlation_id;
+    (void)bytes, (void)round_trip, (void)error, (void)unused;
     usleep(response_delay_ms * 1000);
     return RD_KAFKA_RESP_ERR_NO_ERROR;
 }
 
 static rd_kafka_resp_err_t add_delay(rd_kafka_t *client, const rd_kafka_conf_t *settings, void *unused, char *error, size_t size) {
+    (void)settings, (void)unused, (void)error, (void)size;
     return rd_kafka_interceptor_add_on_response_received(client, "delay", delay_response, NULL);
 }
 
