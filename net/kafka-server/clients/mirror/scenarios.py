@@ -18,7 +18,10 @@ from node import FLUMEN, Node
 
 class Manual:
     def __init__(self, source, east, west):
-        self.blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/mirroring.md").read_text(), re.DOTALL)
+        # These clusters have no ACLs. mirrormaker/way_back.py runs the commands with that flag, and the way back to Kafka.
+        guide = (ROOT / "docs/mirroring.md").read_text().replace(" --follow-acls", "")
+        guide = re.sub(r"\n## Go back to Kafka\n.*?(?=\n## )", "", guide, flags=re.DOTALL)
+        self.blocks = re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)
         self.addresses = {"kafka1:9092": source.address.replace("127.0.0.1", "localhost"), "kafka2:9092": source.address}
         for name, site in ("east", east), ("west", west):
             self.addresses |= {f"{name}1:9092": site.kafka, f"{name}2:9092": site.kafka, f"{name}:9644": site.native}

@@ -1,4 +1,4 @@
-"""MirrorMaker 2 copies topics, their settings and a consumer group from a real Kafka."""
+"""MirrorMaker 2 copies topics, their settings and a consumer group from a real Kafka, and new records back to it."""
 
 import json
 import sys
@@ -10,6 +10,7 @@ from applications import JVM_OPTIONS, NODE_SETTINGS, Application, killed, leader
 from compaction import COMPACT, compact, describe, latest, setting, stored, write
 from faces import Confluent
 from lines import PATIENCE_SECONDS
+from mirrormaker.way_back import MAIN, the_way_back_to_kafka_copies_each_record_once
 from node import Cluster, soon
 
 sys.path.append(str(Path(__file__).resolve().parents[4] / "bench" / "peers"))
@@ -17,7 +18,6 @@ sys.path.append(str(Path(__file__).resolve().parents[4] / "bench" / "peers"))
 import brokers
 
 CLUSTER_SETTINGS = NODE_SETTINGS
-MAIN = "org.apache.kafka.connect.mirror.MirrorMaker"
 SOURCE_OFFSETS = "mm2-offsets.kafka.internal"
 INTERNAL_TOPICS = [SOURCE_OFFSETS, "mm2-offset-syncs.kafka.internal", "kafka.checkpoints.internal", "heartbeats"]
 PRICE_SETTINGS = COMPACT | {"delete.retention.ms": "3600000", "max.compaction.lag.ms": "7200000", "segment.ms": "600000"}
@@ -121,4 +121,7 @@ def topics_settings_and_groups_are_mirrored_across_compaction_and_a_killed_node(
             second.wait_for("0.25", lambda: setting(cluster, "prices", "min.cleanable.dirty.ratio"))
 
 
-SCENARIOS = [topics_settings_and_groups_are_mirrored_across_compaction_and_a_killed_node]
+SCENARIOS = [
+    topics_settings_and_groups_are_mirrored_across_compaction_and_a_killed_node,
+    the_way_back_to_kafka_copies_each_record_once,
+]
