@@ -18,7 +18,7 @@ mod tests;
 pub use command::{Bounds, Command, Commit, Entry, OFFSET_METADATA_BYTES_MAX, SetGeneration, check_metadata};
 pub use generation::{Generation, GroupMember, Protocol};
 pub use settings::{AllSettings, UpdateSettings};
-pub use subscription::{OffsetAndMetadata, Subscription, SubscriptionName};
+pub use subscription::{EARLIEST_EPOCH, OffsetAndMetadata, Subscription, SubscriptionName};
 
 use crate::shared_map::SharedMap;
 use crate::transactions::Transactions;

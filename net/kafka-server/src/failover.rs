@@ -93,7 +93,7 @@ impl<B: IoBackend> Server<B> {
 
 impl<B: IoBackend> Connection<B> {
     /// Responds to the accepted appends, and closes the connection. The client retries its other requests.
-    async fn drain_and_close(self: Rc<Self>) {
+    pub(crate) async fn drain_and_close(self: Rc<Self>) {
         self.is_draining.set(true);
         let is_busy = || self.is_handling.get() || self.transport.responses().reserved() > 0;
         let drained = async {

@@ -3,9 +3,11 @@
 //! knows and then closes the connection. It still serves the partitions that it leads.
 
 use crate::connection::Connection;
+use crate::context::RequestContext;
 use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_model::RaftGroupId;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// A connection younger than this stays open. Clients send Metadata first, and could otherwise never reach
@@ -14,13 +16,24 @@ const GRACE: Duration = Duration::from_millis(500);
 
 impl<B: IoBackend> Connection<B> {
     /// Closes the connection after a request that another node may be able to serve better.
-    pub(crate) fn close_if_isolated(&self, api: Api) {
-        let is_isolated = required_raft_group(api)
-            .is_some_and(|raft_group| self.context.router().leaders().is_unreachable(raft_group));
-        if is_isolated && self.context.server.backend().now().since(self.opened) > GRACE {
-            let peer = self.context.peer;
-            let api = api.row().name;
-            tracing::debug!(%peer, api, "closed Kafka connection: this node cannot reach a majority");
+    pub(crate) fn close_if_isolated(self: &Rc<Self>, api: Api) {
+        let RequestContext { server, profile, peer, .. } = &self.context;
+        let Some(raft_group) = required_raft_group(api) else { return };
+        let is_producing = profile.take_new_batches();
+        if !server.router().leaders().is_unreachable(raft_group)
+            || server.backend().now().since(self.opened) <= GRACE
+        {
+            return;
+        }
+        // The client would repeat the batches that are in flight, or without acks lose them.
+        if is_producing && server.router().leaders().leads_any(server.shard().node()) {
+            return;
+        }
+        let api = api.row().name;
+        tracing::debug!(%peer, api, "closed Kafka connection: this node cannot reach a majority");
+        if profile.has_produced() {
+            drop(server.backend().spawn(self.clone().drain_and_close()));
+        } else {
             self.close();
         }
     }

@@ -263,14 +263,27 @@ impl<B: IoBackend> Router<B> {
     /// Waits until a local shard has applied all metadata changes so far. The wait is short and its timeout
     /// is no error: the changes are committed either way.
     pub async fn catch_up(self: &Rc<Self>, shard: &Shard<B>) {
-        if !self.is_alone()
-            && let Ok(version) = self.call_controller(MetadataVersion).await
-        {
-            let until = self.backend().now().plus(CATCH_UP_TIMEOUT);
-            while shard.view().version() < version && self.backend().now() < until {
-                self.backend().sleep(METADATA_POLL_INTERVAL).await;
-            }
+        let _ = self.try_catch_up(shard).await;
+    }
+
+    /// Like [`Router::catch_up`], for a caller that relies on the result.
+    ///
+    /// # Errors
+    /// [`Code::NotReady`] without a controller, or if the shard still lags.
+    pub async fn try_catch_up(self: &Rc<Self>, shard: &Shard<B>) -> Result<()> {
+        if self.is_alone() {
+            return Ok(());
         }
+        let stale = || Error::new(Code::NotReady, "this node's metadata may be out of date; retry");
+        let version = self.call_controller(MetadataVersion).await.map_err(|_| stale())?;
+        let until = self.backend().now().plus(CATCH_UP_TIMEOUT);
+        while shard.view().version() < version {
+            if self.backend().now() >= until {
+                return Err(stale());
+            }
+            self.backend().sleep(METADATA_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Calls the group coordinator, like [`Router::call_controller`].

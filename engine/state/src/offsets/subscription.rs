@@ -68,6 +68,10 @@ impl Borrow<str> for SubscriptionName {
     }
 }
 
+/// The stored leader epoch of offset 0 that stands for the log start offset at the time of the next read.
+/// Kafka clients commit it, and get it back, as the offset -2.
+pub const EARLIEST_EPOCH: i32 = -3;
+
 /// A subscription's committed offset in one partition.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct OffsetAndMetadata {

@@ -30,6 +30,7 @@ pub(crate) struct ClientProfile {
     metadata_at: Cell<Option<Mono>>,
     /// The connection closes in place of its next fetch.
     ends_at_next_fetch: Cell<bool>,
+    has_new_batches: Cell<bool>,
 }
 
 impl ClientProfile {
@@ -39,6 +40,7 @@ impl ClientProfile {
             connected_at: now,
             metadata_at: Cell::new(None),
             ends_at_next_fetch: Cell::new(false),
+            has_new_batches: Cell::new(false),
         }
     }
 
@@ -61,7 +63,13 @@ impl ClientProfile {
     /// Records a produced batch.
     #[inline]
     pub(crate) fn record_batch(&self, is_only_idempotent: bool) {
+        self.has_new_batches.set(true);
         self.raise(if is_only_idempotent { Role::IdempotentProducer } else { Role::OtherProducer });
+    }
+
+    /// Whether the client has produced since the last call.
+    pub(crate) fn take_new_batches(&self) -> bool {
+        self.has_new_batches.take()
     }
 
     /// Records a Produce request with `acks=0`.
@@ -86,7 +94,7 @@ impl ClientProfile {
         self.metadata_at.get().is_some_and(|at| at >= since)
     }
 
-    pub(super) fn has_produced(&self) -> bool {
+    pub(crate) fn has_produced(&self) -> bool {
         matches!(self.role.get(), Role::IdempotentProducer | Role::OtherProducer)
     }
 

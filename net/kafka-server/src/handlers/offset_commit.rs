@@ -10,7 +10,7 @@ use flumen_engine::groups::{
     ClearOffsets, CommitOffsets, DeleteGroups, DeleteOffsets, ListGroups, TopicOffsets, unknown_group,
 };
 use flumen_engine::metadata::{MetadataView, Topic};
-use flumen_engine::offsets::{Entry, check_metadata};
+use flumen_engine::offsets::{EARLIEST_EPOCH, Entry, check_metadata};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::delete_groups_response::DeletableGroupResult;
 use flumen_kafka::messages::offset_commit_request::OffsetCommitRequestPartition;
@@ -32,15 +32,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Partition = (TopicId, PartitionNumber);
 
-/// KafkaJS commits this to reset a group to the start. Kafka stores it, and clients resolve it when they read.
-const EARLIEST: i64 = -2;
-
-/// What a request does to a partition's committed offset.
-enum Commit {
-    Offset(Entry),
-    Clear,
-    LogStart,
-}
+/// KafkaJS commits this to reset a group to the start. Kafka stores it like any offset.
+pub(super) const EARLIEST: i64 = -2;
 
 pub(super) async fn commit_offsets<B: IoBackend>(
     context: &RequestContext<B>,
@@ -58,14 +51,8 @@ pub(super) async fn commit_offsets<B: IoBackend>(
         let known =
             known.and_then(|()| view.topic(topic.name.as_str()).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION));
         let partitions = topic.partitions.into_iter().map(|part| {
-            let taken = known.and_then(|topic| entry(topic, &part));
-            let taken = taken.map(|(partition, entry)| {
-                let commit = entry.map_or(Commit::Clear, Commit::Offset);
-                // A queue's missing offset already means its first job.
-                let is_rewind =
-                    part.committed_offset == EARLIEST && known.is_ok_and(|topic| !topic.settings.is_queue());
-                latest.insert(partition, if is_rewind { Commit::LogStart } else { commit })
-            });
+            let taken = known.and_then(|topic| entry(topic, &request.group_id, &part));
+            let taken = taken.map(|(partition, entry)| latest.insert(partition, entry));
             OffsetCommitResponsePartition::default()
                 .with_partition_index(part.partition_index)
                 .with_error_code(taken.err().unwrap_or(codes::NONE))
@@ -76,12 +63,12 @@ pub(super) async fn commit_offsets<B: IoBackend>(
     if authorized.is_err() {
         return OffsetCommitResponse::default().with_topics(topics);
     }
-    let (mut offsets, mut cleared, mut rewound) = (Vec::new(), Vec::new(), Vec::new());
-    for (partition, commit) in latest {
-        match commit {
-            Commit::Offset(entry) => offsets.push(entry),
-            Commit::Clear => cleared.push(partition),
-            Commit::LogStart => rewound.push(partition),
+    let mut offsets = Vec::new();
+    let mut cleared = Vec::new();
+    for (partition, entry) in latest {
+        match entry {
+            Some(entry) => offsets.push(entry),
+            None => cleared.push(partition),
         }
     }
     let commit = CommitOffsets {
@@ -92,9 +79,10 @@ pub(super) async fn commit_offsets<B: IoBackend>(
         is_native: false,
         offsets,
     };
-    let committed = match cleared.is_empty() && rewound.is_empty() {
-        true => context.router().call_coordinator(commit).await,
-        false => Box::pin(commit_with_resets(context, &view, commit, cleared, rewound)).await,
+    let committed = if cleared.is_empty() {
+        context.router().call_coordinator(commit).await
+    } else {
+        Box::pin(commit_and_clear(context, &view, commit, cleared)).await
     };
     if let Err(error) = committed {
         let code = match error.code {
@@ -108,25 +96,22 @@ pub(super) async fn commit_offsets<B: IoBackend>(
     OffsetCommitResponse::default().with_topics(topics)
 }
 
-/// Commits some offsets, clears others, and sets those in `rewound` to the log start offset.
+/// Commits some offsets and clears others.
 ///
 /// A queue's own group reports a missing offset as 0. A member that clears its offset because it is out
 /// of range would do so forever, so its offset is set to the log start offset instead.
-async fn commit_with_resets<B: IoBackend>(
+async fn commit_and_clear<B: IoBackend>(
     context: &RequestContext<B>,
     view: &MetadataView,
     mut commit: CommitOffsets,
     mut cleared: Vec<Partition>,
-    mut rewound: Vec<Partition>,
 ) -> Result<()> {
     let queue = view.topic(&commit.group).filter(|topic| topic.settings.is_queue());
     if let Some(queue) = queue.filter(|_| !commit.member.is_empty()) {
-        rewound.extend(cleared.extract_if(.., |(topic, _)| *topic == queue.id));
-    }
-    for (topic, partition) in rewound {
-        let known = view.topic_by_id(topic).expect("the partitions were looked up in this view");
-        let offset = log_start(context, view, known, partition).await?;
-        commit.offsets.push(Entry { topic, partition, offset, leader_epoch: -1, metadata: "".into() });
+        for (topic, partition) in Vec::from_iter(cleared.extract_if(.., |(topic, _)| *topic == queue.id)) {
+            let offset = log_start(context, view, queue, partition).await?;
+            commit.offsets.push(Entry { topic, partition, offset, leader_epoch: -1, metadata: "".into() });
+        }
     }
     if cleared.is_empty() {
         return context.router().call_coordinator(commit).await;
@@ -256,19 +241,27 @@ pub(super) async fn delete_offsets<B: IoBackend>(
     OffsetDeleteResponse::default().with_topics(topics.collect())
 }
 
-/// The partition and what to commit there. A negative offset gives `None`, which clears the committed offset.
+/// The partition and what a group commits there. `None` clears the committed offset.
 pub(super) fn entry(
     topic: &Topic,
+    group: &str,
     part: &OffsetCommitRequestPartition,
 ) -> KafkaResult<(Partition, Option<Entry>)> {
     let partition = super::partition(topic, part.partition_index)?.number;
     let metadata = part.committed_metadata.as_ref().map_or("", |metadata| metadata.as_str());
     check_metadata(metadata).map_err(|error| error.code.kafka())?;
-    let entry = u64::try_from(part.committed_offset).ok().map(|offset| Entry {
+    // For a queue's own group, a missing offset already means the first job.
+    let owns_queue = topic.settings.is_queue() && topic.name.as_str() == group;
+    let position = match u64::try_from(part.committed_offset) {
+        Ok(offset) => Some((Offset(offset), part.committed_leader_epoch.max(-1))),
+        Err(_) if part.committed_offset == EARLIEST && !owns_queue => Some((Offset(0), EARLIEST_EPOCH)),
+        Err(_) => None,
+    };
+    let entry = position.map(|(offset, leader_epoch)| Entry {
         topic: topic.id,
         partition,
-        offset: Offset(offset),
-        leader_epoch: part.committed_leader_epoch.max(-1),
+        offset,
+        leader_epoch,
         metadata: metadata.into(),
     });
     Ok(((topic.id, partition), entry))

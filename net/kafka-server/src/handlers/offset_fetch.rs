@@ -1,13 +1,14 @@
 //! OffsetFetch: the committed offsets of consumer groups.
 
 use super::bounded::Repeats;
+use super::offset_commit::EARLIEST;
 use super::{name_of, signed, text};
 use crate::context::RequestContext;
 use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;
 use flumen_engine::groups::FetchOffsets;
 use flumen_engine::metadata::MetadataView;
-use flumen_engine::offsets::OffsetAndMetadata;
+use flumen_engine::offsets::{EARLIEST_EPOCH, OffsetAndMetadata};
 use flumen_io::IoBackend;
 use flumen_kafka::client::Encodable;
 use flumen_kafka::messages::offset_fetch_response::{
@@ -40,6 +41,33 @@ struct GroupOffsets {
     unstable: BTreeSet<Partition>,
 }
 
+/// The metadata with which a request looks up its topics.
+struct RequestView {
+    metadata: MetadataView,
+    is_confirmed: bool,
+}
+
+impl RequestView {
+    fn new<B: IoBackend>(context: &RequestContext<B>) -> RequestView {
+        RequestView { metadata: context.view(), is_confirmed: false }
+    }
+
+    /// Brings it up to date, at most once. Otherwise a node that lags would report no offset for a new topic, and
+    /// the client would apply its reset policy.
+    async fn confirm<B: IoBackend>(&mut self, context: &RequestContext<B>) -> KafkaResult<()> {
+        if !self.is_confirmed {
+            let caught_up = Box::pin(context.router().try_catch_up(context.shard())).await;
+            caught_up.map_err(|error| kafka_code(Api::OffsetFetch, &error))?;
+            *self = RequestView { metadata: context.view(), is_confirmed: true };
+        }
+        Ok(())
+    }
+}
+
+fn kafka_offset(committed: &OffsetAndMetadata) -> i64 {
+    if committed.leader_epoch == EARLIEST_EPOCH { EARLIEST } else { signed(committed.offset.0) }
+}
+
 /// Builds a partition of the response from its number, its committed offset and its own error. The two
 /// layouts have different types.
 macro_rules! partition_entry {
@@ -47,7 +75,7 @@ macro_rules! partition_entry {
         |number, committed: Option<&OffsetAndMetadata>, error: Option<i16>| {
             $type::default()
                 .with_partition_index(number)
-                .with_committed_offset(committed.map_or(-1, |committed| signed(committed.offset.0)))
+                .with_committed_offset(committed.map_or(-1, kafka_offset))
                 .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch.max(-1)))
                 .with_metadata(Some(
                     committed.map_or_else(StrBytes::new, |committed| text(&*committed.metadata)),
@@ -65,7 +93,7 @@ pub(super) async fn fetch_offsets<B: IoBackend>(
     if header.version < 8 {
         return fetch_offsets_of_one(context, request, header).await;
     }
-    let view = context.view();
+    let mut view = RequestView::new(context);
     let mut repeats = Repeats::new();
     let mut groups = EncodedList::new(header);
     for group in request.groups {
@@ -78,7 +106,7 @@ pub(super) async fn fetch_offsets<B: IoBackend>(
         let named = group.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
         let mut offsets = GroupOffsets::new(id.clone(), named.collect(), request.require_stable);
         let entry = OffsetFetchResponseGroup::default().with_group_id(id.clone());
-        if let Err(code) = load_offsets(context, &view, &mut offsets, is_for_all).await {
+        if let Err(code) = load_offsets(context, &mut view, &mut offsets, is_for_all).await {
             groups.push(&entry.with_error_code(code));
             continue;
         }
@@ -88,7 +116,8 @@ pub(super) async fn fetch_offsets<B: IoBackend>(
         }
         let partition = partition_entry!(OffsetFetchResponsePartitions, codes::NONE);
         let topic = |name, parts| OffsetFetchResponseTopics::default().with_name(name).with_partitions(parts);
-        let topics = encode_offsets(context, header, (&view, offsets), &mut repeats, partition, topic).await;
+        let topics =
+            encode_offsets(context, header, (&view.metadata, offsets), &mut repeats, partition, topic).await;
         groups.push_nested(topics, |topics| entry.clone().with_topics(topics));
     }
     groups.finish(|groups| OffsetFetchResponse::default().with_groups(groups))
@@ -100,11 +129,11 @@ async fn fetch_offsets_of_one<B: IoBackend>(
     request: OffsetFetchRequest,
     header: Header,
 ) -> Result<Vec<Bytes>> {
-    let view = context.view();
+    let mut view = RequestView::new(context);
     let is_for_all = request.topics.is_none();
     let named = request.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
     let mut offsets = GroupOffsets::new(request.group_id, named.collect(), request.require_stable);
-    let code = load_offsets(context, &view, &mut offsets, is_for_all).await.err().unwrap_or(codes::NONE);
+    let code = load_offsets(context, &mut view, &mut offsets, is_for_all).await.err().unwrap_or(codes::NONE);
     if code != codes::NONE && header.version >= 2 {
         let response = OffsetFetchResponse::default().with_error_code(code);
         return Ok(vec![flumen_kafka::encode_reply(header, &response)?]);
@@ -112,14 +141,15 @@ async fn fetch_offsets_of_one<B: IoBackend>(
     let partition = partition_entry!(OffsetFetchResponsePartition, code);
     let topic = |name, parts| OffsetFetchResponseTopic::default().with_name(name).with_partitions(parts);
     let topics =
-        encode_offsets(context, header, (&view, offsets), &mut Repeats::new(), partition, topic).await;
+        encode_offsets(context, header, (&view.metadata, offsets), &mut Repeats::new(), partition, topic)
+            .await;
     topics.finish(|topics| OffsetFetchResponse::default().with_topics(topics))
 }
 
 /// Requests the named partitions from the coordinator, or all of them.
 async fn load_offsets<B: IoBackend>(
     context: &RequestContext<B>,
-    view: &MetadataView,
+    view: &mut RequestView,
     offsets: &mut GroupOffsets,
     is_for_all: bool,
 ) -> KafkaResult<()> {
@@ -130,7 +160,10 @@ async fn load_offsets<B: IoBackend>(
             offsets.denied.insert(name.clone());
             continue;
         }
-        let Some(topic) = view.topic(name.as_str()) else { continue };
+        if view.metadata.topic(name.as_str()).is_none() {
+            view.confirm(context).await?;
+        }
+        let Some(topic) = view.metadata.topic(name.as_str()) else { continue };
         for (done, number) in numbers.iter().filter_map(|number| u32::try_from(*number).ok()).enumerate() {
             // The coordinator may know of a new partition before this node does.
             let number = PartitionNumber(number);
@@ -152,7 +185,12 @@ async fn load_offsets<B: IoBackend>(
         for (topic, number) in BTreeSet::from_iter(offsets.committed.keys().chain(&offsets.unstable)) {
             by_topic.entry(*topic).or_default().push(number.0 as i32);
         }
-        let named = |(id, numbers)| Some((name_of(view.topic_by_id(id)?), numbers));
+        let is_known =
+            |id: &TopicId| view.metadata.topic_by_id(*id).is_some() || view.metadata.tombstone(*id).is_some();
+        if !by_topic.keys().all(is_known) {
+            view.confirm(context).await?;
+        }
+        let named = |(id, numbers)| Some((name_of(view.metadata.topic_by_id(id)?), numbers));
         offsets.named = by_topic.into_iter().filter_map(named).collect();
         offsets.named.retain(|(name, _)| context.may_describe_topic(name));
         offsets.named.sort_unstable();

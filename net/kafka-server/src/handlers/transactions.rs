@@ -200,7 +200,8 @@ async fn stage_offsets<B: IoBackend>(
                 .with_committed_offset(part.committed_offset)
                 .with_committed_leader_epoch(part.committed_leader_epoch)
                 .with_committed_metadata(part.committed_metadata);
-            let found = topic.as_ref().map_err(|code| *code).and_then(|topic| entry(topic, &part));
+            let found =
+                topic.as_ref().map_err(|code| *code).and_then(|topic| entry(topic, &request.group_id, &part));
             let code =
                 found.map(|(partition, entry)| latest.insert(partition, entry)).err().unwrap_or(codes::NONE);
             TxnOffsetCommitResponsePartition::default()

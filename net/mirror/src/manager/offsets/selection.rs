@@ -12,6 +12,8 @@ use flumen_kafka::source::{GroupOffset, GroupOffsets};
 use flumen_model::{Code, Offset, PartitionNumber, RaftGroupId, Result, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The offset that KafkaJS commits to reset a group to the start.
+const EARLIEST: i64 = -2;
 /// The stored leader epoch of a copied offset, which clients see as −1.
 pub(super) const COPIED: i32 = -2;
 
@@ -54,7 +56,10 @@ pub(super) fn select<B: IoBackend>(
     }
     let mirrored = Vec::from_iter(found.topics.into_iter().filter_map(|(name, offsets)| {
         let topic = *round.topics.get(name.as_str()).filter(|topic| !is_own_queue(topic, group))?;
-        offsets.iter().any(|one| one.offset >= 0 || one.error != 0).then_some((topic, offsets))
+        offsets
+            .iter()
+            .any(|one| one.offset >= 0 || one.offset == EARLIEST || one.error != 0)
+            .then_some((topic, offsets))
     }));
     outcome.topics.extend(mirrored.iter().map(|(topic, _)| topic.name.to_string()));
     let mut selected = Selection::default();
@@ -66,13 +71,17 @@ pub(super) fn select<B: IoBackend>(
             activity::digest(offsets.iter().map(|one| (one.partition, one.offset))),
         ));
         for one in offsets {
-            if let (Some(partition), Ok(offset)) =
-                (topic.partitions.get(one.partition as usize), u64::try_from(one.offset))
-            {
-                outcome.loss =
-                    outcome.loss.take().or_else(|| missing::loss_at(round, topic, partition, Offset(offset)));
-                selected.add(round, (topic, partition), Offset(offset), &one.metadata, outcome)?;
-            }
+            let Some(partition) = topic.partitions.get(one.partition as usize) else { continue };
+            let offset = match u64::try_from(one.offset) {
+                Ok(offset) => Offset(offset),
+                // Each round copies it again, so it follows the log start offset.
+                Err(_) if one.offset == EARLIEST => {
+                    round.reports[&partition.raft_group].as_ref().map_or(Offset(0), |report| report.log_start)
+                }
+                Err(_) => continue,
+            };
+            outcome.loss = outcome.loss.take().or_else(|| missing::loss_at(round, topic, partition, offset));
+            selected.add(round, (topic, partition), offset, &one.metadata, outcome)?;
         }
     }
     Ok(selected)

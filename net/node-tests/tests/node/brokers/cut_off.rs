@@ -92,6 +92,8 @@ fn an_isolated_node_keeps_serving_partitions_that_have_their_only_replica_there(
         for _ in 0..3 {
             assert_eq!(append(&client, "single", batch(&["v"])).await, 0);
             three.backend.sleep(SECOND).await;
+            // librdkafka refreshes its metadata over the connection that carries its records.
+            client.topic("single").await;
         }
     });
 }

@@ -181,6 +181,13 @@ impl Three {
         others(id).into_iter().for_each(|other| self.cut(id, other));
     }
 
+    /// Restores the links between all nodes.
+    pub fn heal(&self) {
+        for (a, b) in [(1, 2), (1, 3), (2, 3)] {
+            self.cluster.set_links(&self.node(a).machine, &self.node(b).machine, Link::default());
+        }
+    }
+
     /// The nodes that run.
     pub fn alive(&self) -> Vec<i32> {
         (1..=3).filter(|id| self.node(*id).process.borrow().is_some()).collect()

@@ -1,8 +1,9 @@
 //! Tests of deleting committed offsets: by a negative commit, and with their group.
 
-use crate::brokers::fixture::{on_three, topic};
+use crate::brokers::fixture::{SECOND, on_three, topic};
 use crate::common::batch;
 use crate::common::kafka::{KafkaClient, name, produce_of, text};
+use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -74,22 +75,33 @@ fn a_negative_commit_clears_the_offset_under_the_same_fencing_as_any_commit() {
 }
 
 #[test]
-fn a_reset_to_earliest_commits_the_log_start_offset() {
+fn a_reset_to_earliest_is_stored_as_it_is_and_needs_no_partition_leader() {
     on_three(34, |three| async move {
-        three.make(topic("orders", 2, 3, &[])).await;
-        let leader = three.leader("orders").await;
-        let at_leader = three.client(leader).await;
-        let request = produce_of("orders", 0, -1, batch(&["a", "b", "c"]));
-        at_leader.call_version::<ProduceResponse>(Api::Produce, 12, &request).await;
-        let before = DeleteRecordsPartition::default().with_offset(1);
-        let before = DeleteRecordsTopic::default().with_name(name("orders")).with_partitions(vec![before]);
-        let request = DeleteRecordsRequest::default().with_topics(vec![before]);
-        at_leader.call::<DeleteRecordsResponse>(Api::DeleteRecords, &request).await;
-
-        let client = three.client(1 + leader % 3).await;
+        three.make(topic("orders", 3, 1, &[])).await;
+        let coordinator = three.coordinator(1).await.1;
+        three.kill(1 + coordinator % 3);
+        let client = three.client(coordinator).await;
         assert_eq!(commit(&client, None, &[(0, 3), (1, 3)]).await, [0, 0]);
-        assert_eq!(commit(&client, None, &[(0, -2), (1, -2)]).await, [0, 0]);
-        assert_eq!(committed(&client, &[0, 1]).await, [1, 0]);
+        assert_eq!(commit(&client, None, &[(0, -2), (1, -2), (2, -2)]).await, [0; 3]);
+        assert_eq!(committed(&client, &[0, 1, 2]).await, [-2; 3]);
+        assert_eq!(commit(&client, None, &[(0, 0)]).await, [0]);
+        assert_eq!(committed(&client, &[0]).await, [0]);
+    });
+}
+
+#[test]
+fn a_node_that_has_missed_a_new_topic_never_reports_that_it_has_no_offset() {
+    on_three(35, |three| async move {
+        let controller = three.controller().await;
+        let coordinator = three.coordinator(1).await.1;
+        let late = (1..=3).find(|id| ![controller, coordinator].contains(id)).unwrap();
+        let stale = three.client(late).await;
+        three.isolate(late);
+        assert_eq!(three.create(controller, topic("orders", 1, 1, &[])).await.0, 0);
+        three.backend.sleep(SECOND / 2).await;
+        assert_eq!(commit(&three.client(coordinator).await, None, &[(0, 7)]).await, [0]);
+        three.heal();
+        assert_eq!(committed(&stale, &[0]).await, [7]);
     });
 }
 

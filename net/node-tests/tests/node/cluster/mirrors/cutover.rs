@@ -115,6 +115,17 @@ fn groups_without_a_coordinator_block_the_promotion_and_unlisted_ones_are_still_
 }
 
 #[test]
+fn a_group_that_was_reset_to_earliest_at_the_source_starts_at_the_log_start() {
+    with_kafka(|sites| async move {
+        sites.log(0).write(&["a"]).write(&["b"]).write(&["c"]).start = 1;
+        sites.kafka.borrow_mut().committed = -2;
+        sites.create().await;
+        sites.promote(false).await.unwrap();
+        assert_eq!(sites.committed().await.0, 1);
+    });
+}
+
+#[test]
 fn a_commit_from_before_the_mirror_follows_a_rewind() {
     with_kafka(|sites| async move {
         sites.nodes.create_filled("t", -1, 5).await;
