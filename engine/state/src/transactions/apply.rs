@@ -162,7 +162,9 @@ fn init(
     offsets: &mut impl OffsetStore,
 ) -> Result<()> {
     if current.is_none() || current != state.previous {
-        current.map_or(Ok(()), |current| state.check_producer(current))?;
+        // Clients initialize again after an unknown producer id, so only a fencing stops them.
+        let fenced = |error: Error| Error::new(Code::ProducerFenced, error.message);
+        current.map_or(Ok(()), |current| state.check_producer(current).map_err(fenced))?;
         state.decide(Decision::Abort, state.next_producer(spare)?, offsets);
     }
     state.previous = current;

@@ -261,6 +261,15 @@ fn an_id_expires_only_if_it_is_idle_and_unchanged() {
 }
 
 #[test]
+fn another_producer_id_is_a_wrong_mapping_and_cannot_take_the_id_over() {
+    let (mut coordinator, producer) = Coordinator::new();
+    let other = ProducerEpoch { id: flumen_model::ProducerId(producer.id.0 + 1000), ..producer };
+    assert_eq!(coordinator.add(other), Err(Code::UnknownTransactionalId));
+    assert_eq!(coordinator.end(other, Committed, V2), Err(Code::UnknownTransactionalId));
+    assert_eq!(coordinator.init(Some(other)), Err(ProducerFenced));
+}
+
+#[test]
 fn a_forced_recovery_aborts_transactions_and_retires_their_producer_ids() {
     let (mut coordinator, producer) = Coordinator::new();
     coordinator.add(producer).unwrap();

@@ -93,10 +93,18 @@ impl TransactionalId {
     /// Checks that a request comes from the current producer.
     ///
     /// # Errors
-    /// [`Code::ProducerFenced`].
+    /// [`Code::ProducerFenced`] for another epoch, and [`Code::UnknownTransactionalId`] for another producer
+    /// id, as in Kafka.
     pub fn check_producer(&self, producer: ProducerEpoch) -> Result<()> {
         if producer == self.producer && producer.epoch != FENCING_EPOCH {
             return Ok(());
+        }
+        if producer.id != self.producer.id && self.previous != Some(producer) {
+            let message = format!(
+                "the transactional id does not belong to producer {}; close this producer",
+                producer.id
+            );
+            return Err(Error::new(Code::UnknownTransactionalId, message));
         }
         let cause = match (self.previous == Some(producer), self.last_decision) {
             (true, Some(Decision::Abort)) => format!(

@@ -195,8 +195,7 @@ pub(super) async fn find_coordinator<B: IoBackend>(
     coordinators.finish(|coordinators| FindCoordinatorResponse::default().with_coordinators(coordinators))
 }
 
-/// A node without security omits the user APIs, so that clients reject such calls themselves: librdkafka
-/// crashes on a top-level error in a DescribeUserScramCredentials response.
+/// A node without security omits the API that changes users, so that clients reject such calls themselves.
 fn supported_apis(has_security: bool) -> Vec<ApiVersion> {
     let row = |row: &flumen_kafka::ApiRow| {
         ApiVersion::default()
@@ -204,8 +203,7 @@ fn supported_apis(has_security: bool) -> Vec<ApiVersion> {
             .with_min_version(row.advertised_first())
             .with_max_version(*row.versions.end())
     };
-    let user_apis = [Api::DescribeUserScramCredentials, Api::AlterUserScramCredentials];
-    APIS.iter().filter(|row| has_security || !user_apis.contains(&row.api)).map(row).collect()
+    APIS.iter().filter(|row| has_security || row.api != Api::AlterUserScramCredentials).map(row).collect()
 }
 
 /// Kafka's rule for client software names and versions, which appear in logs and metrics.

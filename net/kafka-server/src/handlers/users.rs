@@ -40,7 +40,8 @@ pub(super) async fn describe_users<B: IoBackend>(
     request: DescribeUserScramCredentialsRequest,
     header: Header,
 ) -> Result<Vec<Bytes>> {
-    let authorized = authorize_user_admin(context, header);
+    // Without security there are no users, which is no error in Kafka either.
+    let authorized = if context.access.is_enabled() { authorize_user_admin(context, header) } else { Ok(()) };
     let (code, message) = outcome(header.api, &authorized);
     let response =
         DescribeUserScramCredentialsResponse::default().with_error_code(code).with_error_message(message);

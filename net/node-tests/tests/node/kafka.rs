@@ -445,8 +445,8 @@ fn a_newer_api_versions_request_gets_a_version_0_response_and_the_connection_sta
         client.send(newer).await;
         let header = Header { api: Api::ApiVersions, version: 0, correlation: 5 };
         let response: ApiVersionsResponse = read(header, client.response().await.unwrap());
-        // A node without security omits the two user APIs.
-        assert_eq!((response.error_code, response.api_keys.len()), (35, APIS.len() - 2));
+        // A node without security omits AlterUserScramCredentials.
+        assert_eq!((response.error_code, response.api_keys.len()), (35, APIS.len() - 1));
         client.partitions("alive").await;
     });
 }

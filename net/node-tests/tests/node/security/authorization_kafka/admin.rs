@@ -205,7 +205,7 @@ async fn broker_setting(client: &KafkaClient, key: &str) -> Option<String> {
 
 async fn advertises_user_apis(client: &KafkaClient) -> bool {
     let apis = call(client, 0, &ApiVersionsRequest::default()).await.api_keys;
-    apis.iter().any(|api| [50, 51].contains(&api.api_key))
+    apis.iter().any(|api| api.api_key == 51)
 }
 
 #[test]
@@ -231,13 +231,15 @@ fn a_node_without_security_refuses_logins_and_users_and_keeps_the_connection() {
         let refused = [
             (probe(1, SaslHandshakeRequest::default().with_mechanism(text("PLAIN"))), 34),
             (probe(2, SaslAuthenticateRequest::default()), 34),
-            (probe(0, describe_users(&[])), 35),
             (probe(0, upsert_user("app", 1, 4096)), 35),
         ];
         for (probe, code) in refused {
             assert_eq!(probe.outcome(&client).await, [code]);
         }
         assert!(!advertises_user_apis(&client).await);
+        let users = call(&client, 0, &describe_users(&[])).await;
+        assert_eq!((users.error_code, users.results.len()), (0, 0));
+        assert!(broker_setting(&client, "advertised.listeners").await.unwrap().starts_with("PLAINTEXT://"));
         assert_eq!(broker_setting(&client, "authorizer.class.name").await, None);
         let operations = probe(5, describe_group("billing")).reading("authorized_operations");
         assert_eq!(operations.outcome(&client).await, [0b1_0100_1000]);
