@@ -204,12 +204,6 @@ impl Draft {
                 Vec::from_iter(value.split(',').map(str::trim).filter(|one| !one.is_empty()))
                     .join(PATH_SEPARATOR)
             }
-            // Kafka's ids often start at 0. One that contradicts `initial_cluster` keeps the cluster from forming.
-            ("node", _) => {
-                let text = "it is left out, because a node finds its id by its peer address in initial_cluster; if \
-                    that has host names, set node to the id of this node's entry";
-                return self.note(NoteKind::Step, name, text);
-            }
             ("default_replicas", "1") => {
                 let text = "new and mirrored topics get one replica, and lose their records with its disk; in a \
                     cluster, delete default_replicas";

@@ -38,7 +38,14 @@ const TOKEN_VALIDATORS: &[&str] = &[
 
 /// The first match applies. Of several names for one key, Kafka prefers the later one.
 const TABLE: &[(&[&str], Equivalent)] = &[
-    (&["broker.id", "node.id"], Key("node")),
+    // Kafka's ids often start at 0. One that contradicts `initial_cluster` keeps the cluster from forming.
+    (
+        &["broker.id", "node.id"],
+        Step(
+            "leave it out, because a node finds its id by its peer address in initial_cluster; if that has host \
+             names, set node to the id of this node's entry",
+        ),
+    ),
     (&["broker.rack"], Key("rack")),
     (&["log.dir", "log.dirs"], Key("data")),
     (&["listeners"], Listener("kafka")),

@@ -93,6 +93,8 @@ pub struct NewMirror {
     pub follow_acls: bool,
     #[serde(skip_serializing_if = "Not::not")]
     pub follow_users: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub accept_one_replica: bool,
 }
 
 /// The arguments of `flumen mirror alter`. `None` changes nothing.
@@ -110,6 +112,9 @@ pub struct MirrorEdit {
     pub drop_deleted_groups: Option<bool>,
     pub follow_acls: Option<bool>,
     pub follow_users: Option<bool>,
+    // Release 0.1.3 rejects it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accept_one_replica: Option<bool>,
 }
 
 /// Where a comparison continues.
@@ -262,7 +267,8 @@ pub struct MirrorStatus {
     pub excluded_topic_patterns: Vec<String>,
     /// The patterns of the groups that it leaves out.
     pub excluded_group_patterns: Vec<String>,
-    /// The flags among `--drop-deleted-groups`, `--follow-acls` and `--follow-users` that are on, without
+    /// The flags among `--drop-deleted-groups`, `--follow-acls`, `--follow-users` and
+    /// `--accept-one-replica` that are on, without
     /// their dashes.
     pub options: Vec<String>,
     /// The sum over its topics.

@@ -46,6 +46,8 @@ pub struct MirrorOptions {
     pub follows_acls: bool,
     /// The same for users and quotas.
     pub follows_users: bool,
+    /// The operator accepts copies with one replica. It needs `Feature::TermIds`.
+    pub accepts_one_replica: bool,
 }
 
 /// The state of a mirror.

@@ -81,8 +81,8 @@ Examples:
         #[arg(long, value_name = "FLAG")]
         unset: Vec<MirrorFlag>,
     },
-    /// Compare the copy with its source: offsets, record checksums, groups and settings. It exits with 75 on
-    /// a difference.
+    /// Compare the copy with its source: records, keys, groups, settings, replicas and copied ACLs. It exits
+    /// with 75 on a difference.
     #[command(after_help = "It reads every record on both sides. Records that retention or compaction has \
         removed on one side are no difference.")]
     Verify {
@@ -167,7 +167,7 @@ A promotion cannot be undone, and is safe to repeat.")]
     },
 }
 
-/// The options for a mirror that runs for a long time.
+/// The options of a mirror that are on or off.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct StandbyArgs {
     /// Delete the copied offsets that the source has deleted, unless a consumer has used them here.
@@ -180,6 +180,9 @@ pub struct StandbyArgs {
     /// and a super user there.
     #[arg(long)]
     pub follow_users: bool,
+    /// Let the checks pass although default_replicas = 1 gives a replicated topic only one replica here.
+    #[arg(long)]
+    pub accept_one_replica: bool,
 }
 
 /// A flag of `flumen mirror alter` that can be unset.
@@ -193,4 +196,5 @@ pub enum MirrorFlag {
     DropDeletedGroups,
     FollowAcls,
     FollowUsers,
+    AcceptOneReplica,
 }

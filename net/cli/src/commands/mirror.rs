@@ -60,6 +60,7 @@ fn operation(command: MirrorCommand) -> Result<Operation> {
             drop_deleted_groups: standby.drop_deleted_groups,
             follow_acls: standby.follow_acls,
             follow_users: standby.follow_users,
+            accept_one_replica: standby.accept_one_replica,
         }),
         MirrorCommand::Alter {
             name,
@@ -86,6 +87,7 @@ fn operation(command: MirrorCommand) -> Result<Operation> {
             drop_deleted_groups: edited(standby.drop_deleted_groups, MirrorFlag::DropDeletedGroups, &unset)?,
             follow_acls: edited(standby.follow_acls, MirrorFlag::FollowAcls, &unset)?,
             follow_users: edited(standby.follow_users, MirrorFlag::FollowUsers, &unset)?,
+            accept_one_replica: edited(standby.accept_one_replica, MirrorFlag::AcceptOneReplica, &unset)?,
         }),
         MirrorCommand::Verify { name, topics } => Operation::Verify { name, topics, from: None },
         MirrorCommand::List => Operation::List,
@@ -106,6 +108,17 @@ fn operation(command: MirrorCommand) -> Result<Operation> {
     })
 }
 
+/// `--from` takes a list with commas, so operators write one for the topics too.
+fn warn_of_commas<'a>(patterns: impl Iterator<Item = &'a String>) {
+    // A repetition such as `{1,3}` has a comma too.
+    for pattern in patterns.filter(|pattern| pattern.contains(',') && !pattern.contains(['{', '['])) {
+        print::note(&format!(
+            "warning: the pattern {} has a comma, which no topic name has; separate names with `|`, or repeat the flag",
+            escape::line(pattern)
+        ));
+    }
+}
+
 fn failed_if(has_problem: bool) -> Exit {
     if has_problem { Exit::Retry } else { Exit::Ok }
 }
@@ -123,6 +136,11 @@ fn warn(response: &Response) {
 
 pub(super) fn run(command: &MirrorCommand, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let operation = operation(command.clone())?;
+    if let MirrorCommand::Create { topics, exclude_topics, .. }
+    | MirrorCommand::Alter { topics, exclude_topics, .. } = command
+    {
+        warn_of_commas(topics.iter().chain(exclude_topics));
+    }
     let mut client = match operation.is_read_only() {
         true => NodeClient::connect(servers)?,
         false => {

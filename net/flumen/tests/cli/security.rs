@@ -6,6 +6,7 @@ mod clients;
 mod company;
 mod grants;
 mod logins;
+mod mirrors;
 mod nodes;
 mod quotas;
 mod rights;

@@ -9,8 +9,8 @@ use flumen_engine::metadata::MetadataView;
 use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
 use flumen_kafka::source::DescribeAcls;
-use flumen_model::Result;
 use flumen_model::security::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType, WILDCARD};
+use flumen_model::{Code, Result};
 use std::collections::BTreeSet;
 
 const ACLS_PER_CHANGE: usize = 200;
@@ -19,6 +19,11 @@ const ALL_USERS: &str = "User:*";
 /// All ACLs of the source.
 pub(super) async fn list<B: IoBackend>(client: &SourceClient<B>) -> Result<Vec<Acl>> {
     let (error, acls) = client.call(None, &DescribeAcls).await?;
+    if error == Code::SecurityDisabled.kafka() {
+        return Err(refusal(
+            "the source has no authorizer, and so no ACLs; leave out --acls and --follow-acls",
+        ));
+    }
     check_code(error, "Describe on the cluster")
         .map(|()| acls)
         .map_err(|error| within("failed to read the ACLs", error))

@@ -50,6 +50,17 @@ fn check(
     lists[1..].iter().copied().flatten().try_for_each(|pattern| compile(pattern).map(drop))
 }
 
+/// Refuses the options that a node of release 0.1.3 could not decode.
+fn check_features<B: IoBackend>(context: &Context<B>, options: &MirrorOptions) -> Result<()> {
+    if options.accepts_one_replica && !Feature::TermIds.is_in(context.view()?.features()) {
+        return Err(refusal(
+            "--accept-one-replica needs a finalized upgrade to 0.1.4; run `flumen cluster finalize`, or set \
+             min.insync.replicas=1 on each topic",
+        ));
+    }
+    Ok(())
+}
+
 /// A new mirror, without what only its source knows.
 pub(super) fn define<B: IoBackend>(context: &Context<B>, new: &NewMirror) -> Result<Mirror> {
     let NewMirror { name, servers, credentials, topics, groups, excluded_topics, excluded_groups, .. } =
@@ -67,11 +78,13 @@ pub(super) fn define<B: IoBackend>(context: &Context<B>, new: &NewMirror) -> Res
             drops_deleted_groups: new.drop_deleted_groups,
             follows_acls: new.follow_acls,
             follows_users: new.follow_users,
+            accepts_one_replica: new.accept_one_replica,
             ..MirrorOptions::default()
         },
         created_entries: Default::default(),
     };
     check(&mirror.source, &mirror.options)?;
+    check_features(context, &mirror.options)?;
     let create = Command::Mirror(Box::new(MirrorChange::Create(mirror.clone())));
     context.controller()?.metadata.with(|metadata| metadata.validate(&create)).map(|_| mirror)
 }
@@ -145,7 +158,9 @@ pub(super) async fn alter<B: IoBackend>(manager: &Manager<B>, edit: MirrorEdit) 
     set(&mut new.options.drops_deleted_groups, edit.drop_deleted_groups);
     set(&mut new.options.follows_acls, edit.follow_acls);
     set(&mut new.options.follows_users, edit.follow_users);
+    set(&mut new.options.accepts_one_replica, edit.accept_one_replica);
     check(&new.source, &new.options)?;
+    check_features(context, &new.options)?;
     let client = SourceClient::new(context, &new);
     let checked = async {
         if changes_access {

@@ -218,7 +218,8 @@ impl<'a, B: IoBackend> Planner<'a, B> {
         });
         let differences = self.setting_differences(&view, topic, described, bytes)?;
         differences.iter().for_each(|text| self.differs(name, text));
-        let single = replicas::single_replica(&view, self.context.shard.limits(), topic);
+        let single =
+            replicas::single_replica(&view, self.context.shard.limits(), &self.client.mirror.options, topic);
         self.plan.problems.extend(single.map(|problem| format!("{}: {problem}", topic.name)));
         // A topic that cannot be read is still listed with its differences.
         sampled?;

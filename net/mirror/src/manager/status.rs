@@ -274,6 +274,7 @@ fn definition(Mirror { name, source, options, .. }: Mirror) -> MirrorStatus {
         (options.drops_deleted_groups, "drop-deleted-groups"),
         (options.follows_acls, "follow-acls"),
         (options.follows_users, "follow-users"),
+        (options.accepts_one_replica, "accept-one-replica"),
     ];
     MirrorStatus {
         name,

@@ -12,6 +12,9 @@ use flumen_model::{Offset, Result, UnixMillis};
 use std::sync::Arc;
 
 const MIRROR_PHASES: [MirrorPhase; 3] = [MirrorPhase::Running, MirrorPhase::Paused, MirrorPhase::Promoted];
+/// The bits of the options' first flag byte.
+const DROPS_DELETED_GROUPS: u8 = 1;
+const ACCEPTS_ONE_REPLICA: u8 = 2;
 const LINK_PHASES: [LinkPhase; 4] =
     [LinkPhase::Mirroring, LinkPhase::Promoting, LinkPhase::PromotingWithLoss, LinkPhase::Promoted];
 
@@ -54,16 +57,27 @@ impl MirrorOptions {
             put_list(out, list, |out, text| put_string(out, text));
         }
         out.put_i64_le(self.created.0);
-        out.put_slice(&[self.drops_deleted_groups, self.follows_acls, self.follows_users].map(u8::from));
+        let drops = if self.drops_deleted_groups { DROPS_DELETED_GROUPS } else { 0 };
+        let accepts = if self.accepts_one_replica { ACCEPTS_ONE_REPLICA } else { 0 };
+        out.put_slice(&[drops | accepts, self.follows_acls.into(), self.follows_users.into()]);
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<MirrorOptions> {
+        let excluded_topics = reader.list(read_text)?;
+        let excluded_groups = reader.list(read_text)?;
+        let brokers = reader.list(read_text)?;
+        let created = UnixMillis(reader.i64()?);
+        let flags = reader.u8()?;
+        if flags & !(DROPS_DELETED_GROUPS | ACCEPTS_ONE_REPLICA) != 0 {
+            return Err(reader.malformed("a mirror's option is unknown"));
+        }
         Ok(MirrorOptions {
-            excluded_topics: reader.list(read_text)?,
-            excluded_groups: reader.list(read_text)?,
-            brokers: reader.list(read_text)?,
-            created: UnixMillis(reader.i64()?),
-            drops_deleted_groups: reader.flag()?,
+            excluded_topics,
+            excluded_groups,
+            brokers,
+            created,
+            drops_deleted_groups: flags & DROPS_DELETED_GROUPS != 0,
+            accepts_one_replica: flags & ACCEPTS_ONE_REPLICA != 0,
             follows_acls: reader.flag()?,
             follows_users: reader.flag()?,
         })

@@ -7,6 +7,7 @@ use crate::manager::{Manager, refusal};
 use crate::source::{check_code, only};
 use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
+use flumen_kafka::codes;
 use flumen_kafka::source::{DescribeConfigs, MIRROR_USERS, ResourceKind};
 use flumen_model::Result;
 use flumen_model::security::principal_of;
@@ -22,6 +23,12 @@ pub(super) async fn read<B: IoBackend>(
     let key = format!("{MIRROR_USERS}{known}");
     let (error, entries) =
         only(client.call(None, &DescribeConfigs(ResourceKind::Broker, &[""], Some(&key))).await?);
+    if error == codes::CLUSTER_AUTHORIZATION_FAILED {
+        return Err(refusal(
+            "the source denies the request; a Flumen source needs a super user and TLS, and Kafka never gives \
+             out credentials, so leave out --follow-users for it",
+        ));
+    }
     check_code(error, "the rights of a super user, with TLS,")?;
     let mut values = entries.iter().filter(|entry| entry.key == key).map(|entry| entry.value.as_str());
     let head = values.next().and_then(|head| head.split_once(' '));

@@ -34,7 +34,7 @@ pub(super) async fn compare<B: IoBackend>(
             .filter(|(topic, _)| is_named(topic))
             .map(|(topic, cause)| format!("{topic}: {cause}")),
     );
-    differences.extend(compare_replicas(&manager.context, &source, &topics)?);
+    differences.extend(compare_replicas(manager, &source, &topics)?);
     differences.extend(compare_settings(&manager.context, &manager.client(), &source, &topics).await?);
     let offsets = manager.offsets.run(manager, &source, &topics, Depth::Complete).await?;
     differences.extend(offsets.failure.clone().into_iter().chain(offsets.losses()));
@@ -106,7 +106,7 @@ pub(in crate::manager) async fn without_records<B: IoBackend>(
 ) -> Result<Vec<String>> {
     let (context, client) = (&manager.context, manager.client());
     let source = client.metadata().await?;
-    let mut differences = compare_replicas(context, &source, topics)?;
+    let mut differences = compare_replicas(manager, &source, topics)?;
     differences.extend(compare_settings(context, &client, &source, topics).await?);
     differences.extend(compare_starts(context, &client, &source, topics).await?);
     differences.extend(Box::pin(security::changed_acls(manager)).await?);
@@ -114,13 +114,19 @@ pub(in crate::manager) async fn without_records<B: IoBackend>(
 }
 
 fn compare_replicas<B: IoBackend>(
-    context: &Context<B>,
+    manager: &Manager<B>,
     source: &SourceView,
     topics: &[Arc<Topic>],
 ) -> Result<Vec<String>> {
-    let view = context.view()?;
+    let view = manager.context.view()?;
+    let options = manager.mirror()?.options;
     let problem = |topic: &Arc<Topic>| {
-        let problem = replicas::single_replica(&view, context.shard.limits(), source.source_of(topic)?)?;
+        let problem = replicas::single_replica(
+            &view,
+            manager.context.shard.limits(),
+            &options,
+            source.source_of(topic)?,
+        )?;
         Some(format!("{}: {problem}", topic.name))
     };
     Ok(topics.iter().filter_map(problem).collect())

@@ -4,6 +4,7 @@ use super::*;
 use flumen_io::local::select2;
 use flumen_kafka::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use flumen_kafka::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use flumen_mirror::api::MirrorEdit;
 
 /// The records' timestamps are from 1970, so they are younger than this.
 const A_CENTURY_MS: &str = "3155760000000";
@@ -22,6 +23,51 @@ impl Sites {
 
     async fn differences(&self) -> String {
         self.verify().await.1.join("\n")
+    }
+}
+
+#[test]
+fn each_change_of_an_equal_copy_is_reported() {
+    #[derive(Clone, Copy, Debug)]
+    enum Change {
+        OneByteAtTheSource,
+        RecordMissingAtTheSource,
+        SourceEndsEarlier,
+        GroupDeletedAtTheSource,
+        GroupMovedHere,
+        SettingChangedHere,
+    }
+    let reports = [
+        (Change::OneByteAtTheSource, "offset 1 differs"),
+        (Change::RecordMissingAtTheSource, "offset 1"),
+        (Change::SourceEndsEarlier, "t/0"),
+        (Change::GroupDeletedAtTheSource, "group billing"),
+        (Change::GroupMovedHere, "group billing"),
+        (Change::SettingChangedHere, "retention.bytes"),
+    ];
+    for (change, report) in reports {
+        with_kafka(move |sites| async move {
+            sites.log(0).write(&["a1"]).write(&["b1"]).write(&["c1"]);
+            sites.kafka.borrow_mut().committed = 1;
+            sites.create().await;
+            assert_eq!(sites.verify().await, (3, Vec::new()));
+            match change {
+                Change::OneByteAtTheSource => {
+                    let other = Log { end: 1, ..Log::default() }.write(&["b2"]).batches.remove(0);
+                    sites.log(0).batches[1] = other;
+                }
+                Change::RecordMissingAtTheSource => drop(sites.log(0).batches.remove(1)),
+                Change::SourceEndsEarlier => {
+                    sites.log(0).batches.pop();
+                    sites.log(0).end = 2;
+                }
+                Change::GroupDeletedAtTheSource => sites.kafka.borrow_mut().committed = -1,
+                Change::GroupMovedHere => sites.nodes.commit("t", 3, ("", -1)).await,
+                Change::SettingChangedHere => sites.alter("retention.bytes", "123456789").await.unwrap(),
+            }
+            let differences = sites.differences().await;
+            assert!(differences.contains(report), "{change:?}: {differences}");
+        });
     }
 }
 
@@ -103,6 +149,11 @@ fn one_replica_of_a_replicated_topic_is_reported_until_the_operator_decides() {
         sites.create().await;
         for findings in [sites.differences().await, sites.check_promotion().await.warnings.concat()] {
             assert!(findings.contains("3 replicas at the source, and one here"), "{findings}");
+        }
+        for accept_one_replica in [Some(true), Some(false)] {
+            let edit = MirrorEdit { name: name(), accept_one_replica, ..MirrorEdit::default() };
+            sites.run(Operation::Alter(edit)).await.unwrap();
+            assert_eq!(Some(sites.differences().await.is_empty()), accept_one_replica);
         }
         sites.alter("min.insync.replicas", "1").await.unwrap();
         assert_eq!(sites.differences().await, "");
