@@ -37,6 +37,7 @@ mod extra_topic;
 pub mod fault;
 mod group;
 mod hardware;
+mod healthy_workers;
 mod idle;
 mod impatient;
 mod member;

@@ -3,6 +3,7 @@
 
 use super::context::ClusterContext;
 use super::fault::FaultKind;
+use super::healthy_workers::HealthyWorkers;
 use super::partition_client::PartitionClient;
 use super::plan::ClusterScenario;
 use super::targeted::targeted;
@@ -89,7 +90,8 @@ impl NativeQueue {
                 && drain().await
                 && self.delivered.borrow()[1].range(first..).next().is_none()
             {
-                return context.count("native workers: long jobs delivered once", 1);
+                context.count("native workers: long jobs delivered once", 1);
+                return HealthyWorkers::run(context).await;
             }
             context.backend.sleep(LOCK * 8).await;
         }

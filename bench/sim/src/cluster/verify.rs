@@ -6,7 +6,9 @@ use super::partition_client::PartitionClient;
 use super::producer::Progress;
 use super::reader::{EARLIEST, LATEST, fetch, offset_of};
 use super::sim_node::{self, SimNode};
-use super::{RECOVERY_TIMEOUT, compaction, native_workers, queue, security, sequenced, transactions};
+use super::{
+    RECOVERY_TIMEOUT, compaction, healthy_workers, native_workers, queue, security, sequenced, transactions,
+};
 use crate::oracle::{FullRead, Health, Invariant, Memory, PartitionKey};
 use crate::payload::FetchedBatches;
 use flumen_io::IoBackend;
@@ -216,6 +218,7 @@ pub(super) async fn topics(
                 transactions::OUTPUT,
                 sequenced::TOPIC,
                 native_workers::TOPIC,
+                healthy_workers::TOPIC,
             ]
             .contains(&name)
     };

@@ -3,6 +3,7 @@
 //! recovers by its own logic.
 
 use super::{NATIVE, assert_no_protocol_violation, moment};
+use crate::rng::Rng;
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_client::core::session::{Engine, SocketId};
 use flumen_io::local::{Notify, select2, timeout};
@@ -133,6 +134,14 @@ impl<E: Engine> Driver<E> {
         let wires = std::mem::take(&mut *self.wires.borrow_mut());
         wires.values().for_each(|wire| wire.end());
         self.keeper.notify_one();
+    }
+
+    /// Breaks one of the open connections, as a proxy might.
+    pub fn cut_connection(self: &Rc<Self>, rng: &mut Rng) {
+        let sockets = Vec::from_iter(self.wires.borrow().keys().copied());
+        if !sockets.is_empty() {
+            self.lost(sockets[rng.index(sockets.len())], gone());
+        }
     }
 
     fn drive(self: &Rc<Self>) {

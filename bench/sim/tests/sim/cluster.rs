@@ -212,7 +212,10 @@ fn three_nodes_become_fewer_and_three_again() {
 
 #[test]
 fn native_workers_keep_the_locks_of_long_jobs() {
-    holds_until("native-workers", vec!["native workers: long jobs delivered once"]);
+    holds_until(
+        "native-workers",
+        vec!["native workers: long jobs delivered once", "healthy workers: jobs in order"],
+    );
 }
 
 #[test]

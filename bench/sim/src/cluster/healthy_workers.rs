@@ -1,0 +1,197 @@
+//! An ordered queue whose workers are slow and lose single connections, but never fail. It runs after the
+//! faults have ended, so no run of a job may overlap the next job with its key.
+
+use super::context::ClusterContext;
+use super::partition_client::PartitionClient;
+use super::{RECOVERY_TIMEOUT, extra_topic, verify};
+use crate::oracle::Invariant;
+use crate::rng;
+use flumen_client::WorkerSettings;
+use flumen_client::core::acknowledger::Acknowledger;
+use flumen_client::core::worker::WorkerEngine;
+use flumen_io::{IoBackend, Mono};
+use flumen_kafka::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use flumen_kafka::messages::{GroupId, ShareFetchRequest, ShareFetchResponse};
+use flumen_kafka::{Api, StrBytes, codes};
+use flumen_model::batch::{BatchBuilder, Compression};
+use flumen_model::{TopicId, UnixMillis};
+use flumen_wire::{Settlement, Verdict};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub(super) const TOPIC: &str = "ordered-jobs";
+const LOCK: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A Kafka worker that gets a job of every key cannot finish them within their lock.
+const KEYS: u64 = 24;
+const KAFKA_JOB_TIME: Duration = Duration::from_millis(250);
+const JOBS: u64 = 4 * KEYS;
+/// KIP-932's acknowledgement type.
+const ACCEPT: i8 = 1;
+
+pub(super) struct HealthyWorkers {
+    context: Rc<ClusterContext>,
+    id: TopicId,
+    /// From the start of each job's first run to the end of its last, by offset.
+    runs: RefCell<BTreeMap<u64, Range<Mono>>>,
+    is_over: Cell<bool>,
+}
+
+impl HealthyWorkers {
+    /// Runs all jobs, and checks their order.
+    pub(super) async fn run(context: &Rc<ClusterContext>) {
+        let Some(this) = HealthyWorkers::create(context).await else { return };
+        let consumers =
+            [1, 2].map(|number| context.backend.spawn(this.clone().work_without_renewals(number)));
+        let native = context.backend.spawn(this.clone().work_with_lost_connections());
+        let has_drained =
+            context.until(3 * RECOVERY_TIMEOUT, || this.runs.borrow().len() as u64 >= JOBS).await;
+        this.is_over.set(true);
+        for consumer in consumers {
+            consumer.await;
+        }
+        native.await;
+        if !has_drained {
+            return context.report(Invariant::QueueLosesNothing, format!("{TOPIC}: a job reaches no worker"));
+        }
+
+        let runs = this.runs.borrow();
+        for (offset, run) in runs.iter() {
+            if runs.get(&(offset + KEYS)).is_some_and(|next| next.start < run.end) {
+                let what =
+                    format!("{TOPIC}: offset {offset} still runs after the next job with its key started");
+                return context.report(Invariant::KeysInOrder, what);
+            }
+        }
+        context.count("healthy workers: jobs in order", JOBS);
+    }
+
+    /// Creates the queue with its jobs. The job at each offset has the key `offset % KEYS`.
+    async fn create(context: &Rc<ClusterContext>) -> Option<Rc<HealthyWorkers>> {
+        let settings = [
+            ("queue", "true"),
+            ("queue.order", "key"),
+            ("queue.lock.ms", &LOCK.as_millis().to_string()),
+            ("queue.retry.ms", "1"),
+            ("queue.deliveries.max", "100"),
+        ];
+        extra_topic::create(context, TOPIC, 1, settings.map(|(key, value)| (key, value.to_owned())).into())
+            .await?;
+        let mut batch = BatchBuilder::new(1 << 14, Compression::None).expect("no codec is needed");
+        for offset in 0..JOBS {
+            let now = UnixMillis(context.backend.wall_ms());
+            batch.append(now, Some(&[(offset % KEYS) as u8]), Some(b"job"), &[]).expect("it fits");
+        }
+        let batch = batch.finish();
+        let mut client = partition_client(context);
+        while client.produce(batch.clone()).await.is_none() && !context.observed.has_violation() {
+            client.find_leader().await;
+        }
+        let id = verify::topics(context, client.node()).await.ok()?.remove(TOPIC)?;
+        Some(Rc::new(HealthyWorkers {
+            context: context.clone(),
+            id,
+            runs: RefCell::default(),
+            is_over: false.into(),
+        }))
+    }
+
+    async fn run_jobs(&self, offsets: &[u64], time: Duration) {
+        let start = self.context.backend.now();
+        self.context.backend.sleep(time).await;
+        let end = self.context.backend.now();
+        for offset in offsets {
+            let mut runs = self.runs.borrow_mut();
+            let run = runs.entry(*offset).or_insert(start..end);
+            *run = run.start.min(start)..end;
+        }
+    }
+
+    /// A share consumer with librdkafka's defaults: it requests 500 jobs, runs them one at a time, and accepts
+    /// them with its next fetch.
+    async fn work_without_renewals(self: Rc<Self>, number: u32) {
+        let mut client = partition_client(&self.context);
+        let mut epoch = 0;
+        let mut finished: Vec<AcknowledgementBatch> = Vec::new();
+        while !self.is_over.get() {
+            let partition =
+                FetchPartition::default().with_acknowledgement_batches(std::mem::take(&mut finished));
+            let topic = FetchTopic::default().with_topic_id(self.id.0).with_partitions(vec![partition]);
+            let request = ShareFetchRequest::default()
+                .with_group_id(Some(GroupId(StrBytes::from_static_str(TOPIC))))
+                .with_member_id(Some(format!("healthy-{number}").into()))
+                .with_share_session_epoch(epoch)
+                .with_max_wait_ms(200)
+                .with_max_records(500)
+                .with_topics(vec![topic]);
+            let response: Option<ShareFetchResponse> = client.request(Api::ShareFetch, &request).await;
+            let part = response.and_then(|mut response| response.responses.pop()?.partitions.pop());
+            let Some(part) = part.filter(|part| part.error_code == codes::NONE) else {
+                epoch = 0;
+                client.disconnect();
+                client.find_leader().await;
+                continue;
+            };
+            epoch += 1;
+
+            for acquired in part.acquired_records {
+                for offset in acquired.first_offset..=acquired.last_offset {
+                    self.run_jobs(&[offset as u64], KAFKA_JOB_TIME).await;
+                }
+                finished.push(
+                    AcknowledgementBatch::default()
+                        .with_first_offset(acquired.first_offset)
+                        .with_last_offset(acquired.last_offset)
+                        .with_acknowledge_types(vec![ACCEPT]),
+                );
+            }
+        }
+    }
+
+    /// A native worker that loses one connection during each run of its jobs. Some runs outlast their lock.
+    async fn work_with_lost_connections(self: Rc<Self>) {
+        let context = &self.context;
+        let mut rng = rng::stream(context.plan.seed, 0x7300);
+        let settings = WorkerSettings { records_max: 3, ..WorkerSettings::default() };
+        let acquirer = WorkerEngine::new(context.client_settings(), TOPIC, 1, settings);
+        let acquirer = context.drive(acquirer.expect("the settings are valid"));
+        let acknowledger = Acknowledger::new(context.client_settings(), TOPIC, 1);
+        let acknowledger = context.drive(acknowledger.expect("the settings are valid"));
+        while !self.is_over.get() {
+            let mut jobs =
+                acquirer.act(|engine, _| Vec::from_iter(std::iter::from_fn(|| engine.next_record()?.ok())));
+            if jobs.is_empty() {
+                context.backend.sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            for job in &mut jobs {
+                acknowledger.act(|engine, now| engine.hold_with_token(job, now));
+            }
+            if rng.one_in(4) {
+                acknowledger.cut_connection(&mut rng);
+            } else {
+                acquirer.cut_connection(&mut rng);
+            }
+
+            let offsets = Vec::from_iter(jobs.iter().map(|job| job.record.offset.0));
+            self.run_jobs(&offsets, if rng.one_in(3) { 2 * LOCK } else { LOCK / 3 }).await;
+            for job in &jobs {
+                let first = job.record.offset;
+                let ranges = vec![Settlement { first, end: first.plus(1), verdict: Verdict::Accept }];
+                acknowledger.act(|engine, now| engine.acknowledge_ranges(job.raft_group, ranges, now));
+                while acknowledger.act(|engine, _| engine.next_range_result()).is_none() {
+                    context.backend.sleep(POLL_INTERVAL).await;
+                }
+            }
+        }
+        acquirer.stop();
+        acknowledger.stop();
+    }
+}
+
+fn partition_client(context: &Rc<ClusterContext>) -> PartitionClient {
+    PartitionClient::new(context, "worker", context.key(0)).of_topic(TOPIC)
+}
