@@ -320,6 +320,17 @@ impl<B: IoBackend> SharePartitions<B> {
         held.ok_or_else(|| unknown_share_group(share)).flatten().map_err(|error| partition.named(error))
     }
 
+    /// Whether a record's last delivery ended without an acknowledgement.
+    ///
+    /// # Errors
+    /// [`Code::NotLeader`], if this replica does not lead.
+    pub fn was_abandoned(&self, partition: &Partition<B>, share: &str, offset: Offset) -> Result<bool> {
+        let now = self.delivery_time();
+        partition
+            .with_acquisitions(share, now, |acquisitions, _, _| acquisitions.was_abandoned(offset))?
+            .ok_or_else(|| unknown_share_group(share))
+    }
+
     /// Applies a worker's acknowledgements atomically. They are durable when this returns.
     ///
     /// # Errors

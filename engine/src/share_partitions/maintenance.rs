@@ -58,7 +58,9 @@ impl<B: IoBackend> SharePartitions<B> {
     ) -> Result<Option<Receiver<Result<()>>>> {
         let now = self.delivery_time();
         let states = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
-            acquisitions.expired(ended, rules, now)
+            let states = acquisitions.expired(ended, rules, now);
+            acquisitions.mark_abandoned(&states);
+            states
         })?;
         let Some(states) = states.filter(|states| !states.is_empty()) else { return Ok(None) };
         let commit = partition.propose_states(share, states)?;

@@ -20,7 +20,7 @@ pub(crate) use transactions::join_transaction;
 
 use crate::connection::Connection;
 use crate::context::RequestContext;
-use crate::queue::{acknowledge, count_jobs, describe_queues};
+use crate::queue::{acknowledge, count_jobs, describe_delivery, describe_queues};
 use crate::routes::replicas;
 use backup::CHUNK_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
@@ -52,6 +52,7 @@ impl<B: IoBackend> Connection<B> {
         let correlation = header.correlation();
         let kind = match FrameKind::of_number(header.kind()) {
             Some((kind, Role::Request)) if kind.since() <= self.context.version => kind,
+            Some((kind, _)) if node::is_allowed_by_feature(kind.number(), self.context.features) => kind,
             // The response that the client expects is unknown, so close the connection with an error.
             _ => return Err(unknown_kind(header.kind())),
         };
@@ -198,6 +199,7 @@ impl<B: IoBackend> Connection<B> {
                 acknowledge(context, request).await?;
                 Ok(reply::<AcknowledgeRequest>(correlation, &Empty))
             }
+            AnyRequest::DescribeDelivery(of) => describe_delivery(context, correlation, of).await,
             AnyRequest::CountJobs(node::CountJobsRequest { groups }) => {
                 Ok(reply::<node::CountJobsRequest>(correlation, &count_jobs(context, &groups, true).await?))
             }

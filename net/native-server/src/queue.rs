@@ -5,6 +5,7 @@ use crate::authorization::is_denial;
 use crate::connection::{Connection, disconnected};
 use crate::context::RequestContext;
 use crate::forward::ShardAddress;
+use crate::handlers::reply;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::activity::Traffic;
 use flumen_engine::shares::{AcknowledgeType as EngineVerdict, Holder, Member};
@@ -12,8 +13,10 @@ use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, RaftGroupId, Result};
-use flumen_rpc::{Acknowledge, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus};
-use flumen_wire::node::CountJobsReply;
+use flumen_rpc::{
+    Acknowledge, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
+};
+use flumen_wire::node::{CountJobsReply, DescribeDeliveryReply, DescribeDeliveryRequest};
 use flumen_wire::{
     AcknowledgeRequest, AcquireRequest, DescribeQueuesReply, DescribeQueuesRequest, QueueDescription,
     Verdict, encode_acquire_reply_header, frame,
@@ -30,6 +33,44 @@ const SHARED_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The maximum number of partitions in one request.
 const QUEUES_MAX: usize = 10_000;
 
+/// The partitions of an acquire request, by their leaders.
+struct Leaders {
+    /// The leader at which the request waits.
+    first: (ShardAddress, Vec<RaftGroupId>),
+    /// The other leaders, for a client that does not send them requests of their own.
+    others: BTreeMap<ShardAddress, Vec<RaftGroupId>>,
+    /// The first leader does not have all partitions.
+    has_more: bool,
+}
+
+impl Leaders {
+    fn of<B: IoBackend>(context: &RequestContext<B>, mut raft_groups: Vec<RaftGroupId>) -> Result<Leaders> {
+        let here = (context.shard.node(), context.shard.id());
+        let leader_of = |raft_group| context.remote_leader(raft_group).unwrap_or(Ok(here));
+        let is_forwarded = !context.follows_leaders();
+        if is_forwarded {
+            // A partition without a leader must not hold up the others.
+            let first = raft_groups.iter().position(|raft_group| leader_of(*raft_group).is_ok());
+            raft_groups.rotate_left(first.unwrap_or(0));
+        }
+        let first = *raft_groups.first().ok_or_else(|| {
+            Error::new(Code::InvalidRequest, "an acquire request must name at least one partition")
+        })?;
+        let leader = context.remote_leader_or_redirect(first).unwrap_or(Ok(here))?;
+
+        let mut named = BTreeSet::new();
+        raft_groups.retain(|raft_group| named.insert(*raft_group));
+        let mut others: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
+        for raft_group in raft_groups.extract_if(.., |raft_group| leader_of(*raft_group) != Ok(leader)) {
+            if is_forwarded && let Ok(other) = leader_of(raft_group) {
+                others.entry(other).or_default().push(raft_group);
+            }
+        }
+        let has_more = raft_groups.len() < named.len();
+        Ok(Leaders { first: (leader, raft_groups), others, has_more })
+    }
+}
+
 impl<B: IoBackend> Connection<B> {
     /// Acquires records for a worker. They are released when this connection closes.
     pub(crate) async fn acquire(
@@ -42,31 +83,38 @@ impl<B: IoBackend> Connection<B> {
         let queues = if self.context.access.is_enabled() { request.groups.clone() } else { Vec::new() };
         let authorize = || self.context.authorize_worker(&queues);
         authorize()?;
-        let mut raft_groups = request.groups;
-        let first = *raft_groups.first().ok_or_else(|| {
-            Error::new(Code::InvalidRequest, "an acquire request must name at least one partition")
-        })?;
-        let here = (self.context.shard.node(), self.context.shard.id());
-        let leader = self.context.remote_leader_or_redirect(first).unwrap_or(Ok(here))?;
-        let mut named = BTreeSet::new();
-        raft_groups.retain(|raft_group| named.insert(*raft_group));
-        let requested = raft_groups.len();
-        raft_groups
-            .retain(|raft_group| self.context.remote_leader(*raft_group).unwrap_or(Ok(here)) == Ok(leader));
+        let Leaders { first, others, has_more } = Leaders::of(&self.context, request.groups)?;
         let mut wait = Duration::from_millis(u64::from(request.wait_ms.min(ACQUIRE_WAIT_MS_MAX)));
-        if raft_groups.len() < requested {
+        if has_more {
             wait = wait.min(SHARED_WAIT_MAX);
         }
         let holder = Holder { member: Member(request.worker), connection: self.context.id };
         let bytes_max =
             self.context.limit_to_fetch_quota((request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX));
         let bounds = (request.records_max, bytes_max);
-        let mut cause = None;
-        let interruption = async { cause = Some(self.interruption(authorize).await) };
-        let result =
-            self.context.router.acquire_at(leader, raft_groups, holder, bounds, wait, interruption).await;
-        let AcquiredRecords { raft_group, acquired, records } =
-            result.unwrap_or_else(|| Err(cause.unwrap_or_else(disconnected)))?;
+        let acquire_at = async |(leader, raft_groups), wait| {
+            let mut cause = None;
+            let interruption = async { cause = Some(self.interruption(authorize).await) };
+            let result =
+                self.context.router.acquire_at(leader, raft_groups, holder, bounds, wait, interruption).await;
+            result.unwrap_or_else(|| Err(cause.unwrap_or_else(disconnected)))
+        };
+
+        // A worker that reaches only this node must not wait at one leader while another has jobs.
+        let mut found = None;
+        if !others.is_empty() {
+            for led in [first.clone()].into_iter().chain(others) {
+                let result = Box::pin(acquire_at(led, Duration::ZERO)).await;
+                found = result.ok().filter(|records| !records.acquired.is_empty());
+                if found.is_some() {
+                    break;
+                }
+            }
+        }
+        let AcquiredRecords { raft_group, acquired, records } = match found {
+            Some(found) => found,
+            None => acquire_at(first, wait).await?,
+        };
         if !acquired.is_empty() {
             self.acquired_from.borrow_mut().insert(raft_group);
         }
@@ -134,6 +182,16 @@ pub(crate) async fn acknowledge<B: IoBackend>(
     let acknowledge =
         Acknowledge { raft_group: request.group, member: Member(request.worker), acknowledgements };
     context.call_leader(request.group, acknowledge).await
+}
+
+/// Returns how a job's last delivery ended.
+pub(crate) async fn describe_delivery<B: IoBackend>(
+    context: &RequestContext<B>,
+    correlation: u32,
+    DescribeDeliveryRequest { raft_group, offset }: DescribeDeliveryRequest,
+) -> Result<Vec<Bytes>> {
+    let was_abandoned = context.call_leader(raft_group, DescribeDelivery { raft_group, offset }).await?;
+    Ok(reply::<DescribeDeliveryRequest>(correlation, &DescribeDeliveryReply { was_abandoned }))
 }
 
 /// If this fails, the acquisition locks expire soon anyway.

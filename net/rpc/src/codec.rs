@@ -126,6 +126,11 @@ pub(crate) fn malformed() -> Error {
 
 macro_rules! kinds {
     ($($number:literal $name:ident;)* Groups { $($question_number:literal $question:ident;)* }) => {
+        const _: () = {
+            $(assert!($number != RELAY_KIND);)*
+            $(assert!($question_number != RELAY_KIND);)*
+        };
+
         impl AnyRequest {
             /// The kind number, which the response repeats.
             pub(crate) fn kind(&self) -> u16 {
@@ -263,7 +268,8 @@ kinds! {
     106 ReleaseMarkers;
     112 ReadFinishedJobs;
     113 StoreFinishedJobs;
-    114 CloseShareSession;
+    115 CloseShareSession;
+    116 DescribeDelivery;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

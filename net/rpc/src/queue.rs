@@ -71,6 +71,15 @@ pub struct LeaveQueue {
     pub connection: u64,
 }
 
+/// Requests whether a job's last delivery ended without an acknowledgement.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct DescribeDelivery {
+    /// The partition.
+    pub raft_group: RaftGroupId,
+    /// The job.
+    pub offset: Offset,
+}
+
 /// Requests the [`QueueStatus`] of queue partitions.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct CountQueues(pub Vec<RaftGroupId>);

@@ -14,7 +14,8 @@ use crate::mirror::{
     CheckSource, CopyReport, DescribeCopies, MirrorAdmin, ReadFinishedJobs, StoreFinishedJobs,
 };
 use crate::queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus, ScanJobs,
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
+    ScanJobs,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
@@ -415,6 +416,7 @@ requests! {
     RunTierTask(RunTierTask) -> Vec<Result<Option<TaskResult>>>;
     CountJobs(CountJobs) -> Vec<Result<(QueueStatus, HeldJobs)>>;
     ScanJobs(ScanJobs) -> JobPage;
+    DescribeDelivery(DescribeDelivery) -> bool;
     ReadFinishedJobs(ReadFinishedJobs) -> FinishedPage;
     StoreFinishedJobs(StoreFinishedJobs) -> (u64, u64);
     // Handled by shard 0 of any node.

@@ -58,6 +58,7 @@ dispatch! {
         CountQueues => count_queues,
         CountJobs => count_jobs,
         ScanJobs => scan_jobs,
+        DescribeDelivery => describe_delivery,
         ReadFinishedJobs => read_finished_jobs,
         StoreFinishedJobs => store_finished_jobs,
         CountShared => count_shared,

@@ -11,8 +11,8 @@ use flumen_io::{IoBackend, Mono};
 use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::mirror::{ReadFinishedJobs, StoreFinishedJobs};
 use flumen_rpc::{
-    Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus,
-    ScanJobs,
+    Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery,
+    LeaveQueue, QueueStatus, ScanJobs,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -192,6 +192,12 @@ impl<B: IoBackend> ShardService<B> {
         let partition = self.partition(request.raft_group, None)?;
         let owner = self.shard.jobs().shares.owner_of(&partition)?;
         self.shard.jobs().shares.acknowledge(&partition, &owner.name, request.member, &request.ranges()).await
+    }
+
+    pub(crate) async fn describe_delivery(self: Rc<Self>, request: DescribeDelivery) -> Result<bool> {
+        let partition = self.partition(request.raft_group, None)?;
+        let shares = &self.shard.jobs().shares;
+        shares.was_abandoned(&partition, &shares.owner_of(&partition)?.name, request.offset)
     }
 
     pub(crate) async fn leave_queue(self: Rc<Self>, request: LeaveQueue) -> Result<()> {

@@ -22,6 +22,20 @@ message! {
         scheduled: u64,
     }
 
+    /// Requests how a job's last delivery ended. It needs [`crate::node::FEATURE_WORKERS`].
+    struct DescribeDeliveryRequest {
+        /// The partition.
+        raft_group: RaftGroupId,
+        /// The job.
+        offset: Offset,
+    }
+
+    /// The end of a job's last delivery.
+    struct DescribeDeliveryReply {
+        /// Whether it ended without an acknowledgement: its lock expired, or its worker disconnected.
+        was_abandoned: bool,
+    }
+
     /// Lists or cancels unfinished jobs of one partition. It needs [`crate::node::FEATURE_JOB_SCANS`].
     struct ScanJobsRequest {
         /// The partition.

@@ -54,6 +54,8 @@ pub const FEATURE_JOB_SCANS: u64 = 8192;
 pub const FEATURE_TERM_IDS: u64 = 16384;
 /// The feature bit of a node that knows PreviewRetention.
 pub const FEATURE_RETENTION_PREVIEW: u64 = 32768;
+/// The feature bit of a node that knows DescribeDelivery, and forwards Take and Settle in version 1.
+pub const FEATURE_WORKERS: u64 = 65536;
 
 /// All feature bits of this release.
 pub const FEATURES: u64 = FEATURE_SKIP
@@ -71,7 +73,15 @@ pub const FEATURES: u64 = FEATURE_SKIP
     | FEATURE_GAPS
     | FEATURE_JOB_SCANS
     | FEATURE_TERM_IDS
-    | FEATURE_RETENTION_PREVIEW;
+    | FEATURE_RETENTION_PREVIEW
+    | FEATURE_WORKERS;
+
+/// Whether a connection's features allow a kind that its version lacks. A client that reaches only one node
+/// uses version 1, in which that node forwards its requests.
+pub fn is_allowed_by_feature(kind: u16, features: u64) -> bool {
+    let is_for_workers = kind == FrameKind::Take.number() || kind == FrameKind::Settle.number();
+    is_for_workers && features & FEATURE_WORKERS != 0
+}
 
 kinds! {
     requests {
@@ -149,6 +159,8 @@ kinds! {
         ScanJobs = 71, ScanJobsRequest => ScanJobsReply, Answered, Any, since 1;
         /// Returns what a `retention.bytes` would delete.
         PreviewRetention = 72, PreviewRetentionRequest => PreviewRetentionReply, Answered, Any, since 1;
+        /// Returns how a job's last delivery ended.
+        DescribeDelivery = 73, DescribeDeliveryRequest => DescribeDeliveryReply, Answered, Any, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -160,6 +160,8 @@ pub struct Acquisitions {
     /// delivery count.
     unread: OffsetRanges,
     inherited: InheritedLocks,
+    /// The unfinished records whose last delivery ended without an acknowledgement, as when a worker crashes.
+    abandoned: OffsetRanges,
     /// False while workers may hold jobs from before the queue replicated its locks.
     has_replicated_locks: bool,
 }
@@ -189,6 +191,7 @@ impl Acquisitions {
             index: None,
             unread,
             inherited,
+            abandoned: OffsetRanges::default(),
             has_replicated_locks: false,
         };
         ledger.runs().iter().for_each(|(range, state)| acquisitions.put(range.clone(), *state));
@@ -196,6 +199,9 @@ impl Acquisitions {
     }
 
     fn put(&mut self, range: Range<Offset>, state: RecordState) {
+        if matches!(state, RecordState::Acknowledged | RecordState::Dead { .. }) {
+            self.abandoned.remove(range.clone());
+        }
         match state {
             RecordState::Acknowledged => self.slots.remove(range),
             RecordState::Released { deliveries, due } => {
@@ -428,6 +434,10 @@ impl Acquisitions {
                         ));
                     }
                     (Slot::Acquired { holder, deliveries, .. }, _) if holder.member == member => {
+                        // A returned record has not run, so it has shown nothing.
+                        if *ack_type != AcknowledgeType::Return {
+                            self.abandoned.remove(part.clone());
+                        }
                         states.push((part, state(*ack_type, deliveries, rules, now.wall)));
                     }
                     (Slot::Free { deliveries, .. }, AcknowledgeType::Accept | AcknowledgeType::Reject) => {
@@ -476,6 +486,18 @@ impl Acquisitions {
         self.slots.iter().filter_map(state).collect()
     }
 
+    /// Notes that the deliveries of [`Acquisitions::expired`] have ended without an acknowledgement.
+    pub fn mark_abandoned(&mut self, states: &[(Range<Offset>, RecordState)]) {
+        for (range, _) in states {
+            self.abandoned.insert(range.clone());
+        }
+    }
+
+    /// Whether a record's last delivery under this leader ended without an acknowledgement.
+    pub fn was_abandoned(&self, offset: Offset) -> bool {
+        self.abandoned.contains(offset)
+    }
+
     /// Marks states as being committed. Until then no worker can acquire the records.
     pub fn mark_committing(&mut self, states: &[(Range<Offset>, RecordState)]) {
         for (range, state) in states.iter().filter(|(_, state)| !matches!(state, RecordState::Locked { .. }))
@@ -496,6 +518,7 @@ impl Acquisitions {
         if acknowledge.log_start > Offset(0) {
             self.slots.remove(Offset(0)..acknowledge.log_start);
             self.inherited.remove(&(Offset(0)..acknowledge.log_start));
+            self.abandoned.remove(Offset(0)..acknowledge.log_start);
         }
     }
 

@@ -8,8 +8,10 @@ use crate::core::worker::AcquiredRecord;
 use crate::settings::Settings;
 use bytes::Bytes;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
+use flumen_wire::node::DescribeDeliveryRequest;
 use flumen_wire::{MetadataRequest, SettleRequest, Settlement, Verdict, decode_reply};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -37,6 +39,30 @@ struct Lock {
     end: Offset,
 }
 
+/// The state of a lock that the application shares with the acknowledger.
+#[derive(Debug, Default)]
+pub(crate) struct LockToken {
+    /// The refusal of an older renewal says nothing about this delivery of the record.
+    was_renewed: AtomicBool,
+    is_lost: AtomicBool,
+}
+
+impl LockToken {
+    /// Whether the leader has refused a renewal.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.is_lost.load(Ordering::Relaxed)
+    }
+}
+
+/// Tokens are equal if they are the same.
+impl PartialEq for LockToken {
+    fn eq(&self, other: &LockToken) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
+
+impl Eq for LockToken {}
+
 #[derive(Debug)]
 pub struct Acknowledger {
     session: Session,
@@ -44,10 +70,10 @@ pub struct Acknowledger {
     /// Reused for each record.
     request: SettleRequest,
     /// A record with a token is held for as long as that exists.
-    held: VecDeque<(Lock, Option<Weak<()>>)>,
-    /// The calls of [`Acknowledger::acknowledge_ranges`], and their results.
-    range_calls: BTreeSet<CallId>,
-    range_results: VecDeque<(CallId, Result<()>)>,
+    held: VecDeque<(Lock, Option<Weak<LockToken>>)>,
+    /// The calls whose caller waits for the response, and those responses.
+    awaited: BTreeSet<CallId>,
+    responses: VecDeque<(CallId, Result<Bytes>)>,
     /// First attempts, by endpoint and correlation id. One that fails becomes a call.
     sent: VecDeque<((Endpoint, u32), Lock, Verdict)>,
     calls: BTreeMap<CallId, (Lock, Verdict)>,
@@ -71,8 +97,8 @@ impl Acknowledger {
             sent: VecDeque::new(),
             calls: BTreeMap::new(),
             pending: 0,
-            range_calls: BTreeSet::new(),
-            range_results: VecDeque::new(),
+            awaited: BTreeSet::new(),
+            responses: VecDeque::new(),
             first_error: None,
             lock_ms: LOCK_MS_DEFAULT,
             renewed_at: Moment::default(),
@@ -86,7 +112,7 @@ impl Acknowledger {
             self.forget_dropped();
             self.held.reserve(self.held.len());
         }
-        acquired.token = Some(Arc::new(()));
+        acquired.token = Some(Arc::default());
         self.hold(acquired, now);
     }
 
@@ -121,12 +147,29 @@ impl Acknowledger {
     ) -> CallId {
         self.session.resume();
         let call = self.call_leader(SettleRequest { group, worker: self.request.worker, settlements }, now);
-        self.range_calls.insert(call);
+        self.awaited.insert(call);
         call
     }
 
     pub fn next_range_result(&mut self) -> Option<(CallId, Result<()>)> {
-        self.range_results.pop_front()
+        self.next_response().map(|(call, result)| (call, result.map(drop)))
+    }
+
+    /// Requests how a job's last delivery ended. [`Acknowledger::next_response`] has the response.
+    pub(crate) fn describe_delivery(
+        &mut self,
+        raft_group: RaftGroupId,
+        offset: Offset,
+        now: Moment,
+    ) -> CallId {
+        let request = DescribeDeliveryRequest { raft_group, offset };
+        let call = self.session.describe_delivery(self.queue.clone(), request, now);
+        self.awaited.insert(call);
+        call
+    }
+
+    pub(crate) fn next_response(&mut self) -> Option<(CallId, Result<Bytes>)> {
+        self.responses.pop_front()
     }
 
     /// Starts to acknowledge a held record.
@@ -187,15 +230,29 @@ impl Acknowledger {
         self.session.call(request, route, OnLoss::Retry, now)
     }
 
-    /// A lost lock shows in its record's acknowledgement, so renewals have no result.
+    fn note_refused_renewal(&mut self, lock: Lock, now: Moment) {
+        // One lost lock must not fail the renewal of the others.
+        if lock.end > lock.offset.plus(1) {
+            for offset in (lock.offset.0..lock.end.0).map(Offset) {
+                self.send(Lock { offset, end: offset.plus(1), ..lock }, Verdict::Renew, now);
+            }
+            return;
+        }
+        for (held, token) in &self.held {
+            if (held.raft_group, held.offset) == (lock.raft_group, lock.offset)
+                && let Some(token) = token.as_ref().and_then(Weak::upgrade)
+                && token.was_renewed.load(Ordering::Relaxed)
+            {
+                token.is_lost.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
     fn complete(&mut self, lock: Lock, verdict: Verdict, error: Option<Error>, now: Moment) {
-        let Lock { partition, offset, end, .. } = lock;
+        let Lock { partition, offset, .. } = lock;
         if verdict == Verdict::Renew {
-            // One lost lock must not fail the renewal of the others.
-            if end > offset.plus(1) && error.is_some_and(|error| error.code == Code::NotAcquired) {
-                for offset in (offset.0..end.0).map(Offset) {
-                    self.send(Lock { offset, end: offset.plus(1), ..lock }, verdict, now);
-                }
+            if error.is_some_and(|error| error.code == Code::NotAcquired) {
+                self.note_refused_renewal(lock, now);
             }
             return;
         }
@@ -226,9 +283,7 @@ impl Acknowledger {
             }
             Notice::CallCompleted { call, result } => match self.calls.remove(&call) {
                 Some((lock, verdict)) => self.complete(lock, verdict, result.err(), now),
-                None if self.range_calls.remove(&call) => {
-                    self.range_results.push_back((call, result.map(drop)))
-                }
+                None if self.awaited.remove(&call) => self.responses.push_back((call, result)),
                 None => self.lock_ms = lock_ms_in(result).unwrap_or(self.lock_ms),
             },
             _ => {}
@@ -247,6 +302,9 @@ impl Acknowledger {
     fn renew_all(&mut self, now: Moment) {
         self.renewed_at = now;
         self.forget_dropped();
+        for token in self.held.iter().filter_map(|(_, token)| token.as_ref()?.upgrade()) {
+            token.was_renewed.store(true, Ordering::Relaxed);
+        }
         let mut index = 0;
         while let Some(&(mut run, _)) = self.held.get(index) {
             index += 1;

@@ -163,7 +163,8 @@ impl Connection {
             features: FEATURE_SKIP
                 | FEATURE_COMPACTED
                 | FEATURE_TRANSACTIONS
-                | node::FEATURE_CONDITIONAL_APPEND,
+                | node::FEATURE_CONDITIONAL_APPEND
+                | node::FEATURE_WORKERS,
             ..hello
         };
         match security.is_enabled() {
@@ -236,7 +237,9 @@ impl Connection {
 
     /// Rejects a request kind that the negotiated protocol version lacks.
     pub fn check_has(&self, kind: FrameKind) -> Result<()> {
-        if self.hello.as_ref().is_some_and(|hello| hello.version >= kind.since()) {
+        if let Some(hello) = &self.hello
+            && (hello.version >= kind.since() || node::is_allowed_by_feature(kind.number(), hello.features))
+        {
             return Ok(());
         }
         let message = format!(

@@ -327,6 +327,27 @@ impl Session {
         self.calls.add(send, Route::Shard(ShardId(0)), OnLoss::Retry, now, &self.settings)
     }
 
+    /// Starts a call about a job's last delivery; `CallCompleted` follows.
+    pub(crate) fn describe_delivery(
+        &mut self,
+        topic: String,
+        request: node::DescribeDeliveryRequest,
+        now: Moment,
+    ) -> CallId {
+        self.routes.topic(&topic);
+        let route = Route::Leader { topic, raft_group: request.raft_group };
+        let send = move |connection: &mut Connection| {
+            if connection.hello().is_none_or(|hello| hello.features & node::FEATURE_WORKERS == 0) {
+                return Err(Error::new(
+                    Code::Unsupported,
+                    "the node does not describe deliveries; upgrade it",
+                ));
+            }
+            connection.send_node(&request)
+        };
+        self.calls.add(send, route, OnLoss::Retry, now, &self.settings)
+    }
+
     /// Allows connections again after the nodes have refused the client, because the caller waits for a
     /// result.
     pub(crate) fn resume(&mut self) {

@@ -2,6 +2,7 @@
 //! leader of the queue's partitions. Acknowledgements use a separate connection, so they never wait behind a
 //! long poll. Records that the application does not fetch soon are returned to the queue for other workers.
 
+use crate::core::acknowledger::LockToken;
 use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
@@ -53,7 +54,7 @@ pub struct AcquiredRecord {
     pub record: Record,
     pub deliveries: u8,
     /// The lock is renewed while this exists.
-    pub(crate) token: Option<Arc<()>>,
+    pub(crate) token: Option<Arc<LockToken>>,
 }
 
 /// The queue's state in the latest metadata.
@@ -111,6 +112,8 @@ pub struct WorkerEngine {
     retry_at: Moment,
     presence: Presence,
     is_wanted: bool,
+    /// Every leader was reachable at some time, or the session has fallen back to proxying.
+    has_started: bool,
     /// Selects the partition that is scanned first. It changes with each request.
     turn: usize,
 }
@@ -134,6 +137,7 @@ impl WorkerEngine {
             retry_at: Moment::default(),
             presence: Presence::NeverSeen,
             is_wanted: false,
+            has_started: false,
             turn: 0,
         })
     }
@@ -211,6 +215,14 @@ impl WorkerEngine {
                 Some(place) => leaders.push((place, position, *raft_group)),
                 None => self.session.routes().invalidate(),
             }
+        }
+        if !self.has_started {
+            // The fallback to proxying closes all connections, which would release the jobs that are running.
+            let unreached = leaders.iter().filter(|(place, ..)| !self.session.reach(*place, now)).count();
+            if unreached > 0 {
+                return;
+            }
+            self.has_started = !leaders.is_empty();
         }
         leaders.sort_unstable();
         for led in leaders.chunk_by(|one, next| one.0 == next.0) {
@@ -331,8 +343,12 @@ impl WorkerEngine {
             open::check(&run)?;
         }
         records.clear();
+        // A batch that cannot be decoded must not cost the jobs of the other batches a delivery.
+        let mut result = Ok(());
         while !run.is_empty() {
-            open::open_first(&mut run, first, (&self.queue, number), records, &mut self.spare_headers)?;
+            let opened =
+                open::open_first(&mut run, first, (&self.queue, number), records, &mut self.spare_headers);
+            result = result.and(opened.map(drop));
         }
         let mut ranges = ranges.iter().peekable();
         for record in records.drain(..) {
@@ -349,7 +365,7 @@ impl WorkerEngine {
                 self.spare_headers.recycle(record);
             }
         }
-        Ok(())
+        result
     }
 }
 
@@ -417,4 +433,35 @@ pub(crate) fn coalesce_ranges(
         }
     }
     by_raft_group
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::BytesMut;
+    use flumen_model::UnixMillis;
+    use flumen_model::batch::{BatchBuilder, Compression, assign};
+    use flumen_wire::{FRAME_HEADER_BYTES, encode_acquire_reply_header};
+
+    #[test]
+    fn a_batch_that_is_too_large_to_decompress_does_not_hide_its_neighbours() {
+        let mut batches = BytesMut::new();
+        for (offset, bytes) in [(0, 1), (1, 65 << 20), (2, 1)] {
+            let mut batch =
+                BatchBuilder::new(0, Compression::Zstd).unwrap().with_uncompressed_limit(usize::MAX);
+            batch.append(UnixMillis(1), None, Some(&vec![7; bytes]), &[]).unwrap();
+            let mut batch = BytesMut::from(batch.finish());
+            assign(&mut batch, Offset(offset), 1);
+            batches.extend_from_slice(&batch);
+        }
+        let mut reply = BytesMut::new();
+        let acquired = vec![LentRecords { first: Offset(0), end: Offset(3), deliveries: 1 }];
+        encode_acquire_reply_header(1, RaftGroupId(9), &acquired, batches.len(), &mut reply);
+        reply.extend_from_slice(&batches);
+
+        let mut worker = WorkerEngine::new(Settings::default(), "q", 1, WorkerSettings::default()).unwrap();
+        let error = worker.unpack(&reply.freeze().slice(FRAME_HEADER_BYTES..)).unwrap_err();
+        assert_eq!(error.code, Code::BatchTooLarge);
+        assert_eq!(worker.buffered(), [(RaftGroupId(9), Offset(0)), (RaftGroupId(9), Offset(2))]);
+    }
 }

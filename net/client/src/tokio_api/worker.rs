@@ -1,14 +1,16 @@
 //! The async queue worker. It acquires records exclusively, and renews their locks automatically until they
 //! are acknowledged or dropped.
 
-use crate::core::acknowledger::Acknowledger;
+use crate::core::acknowledger::{Acknowledger, LockToken};
 use crate::core::calls::CallId;
 use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings, coalesce_ranges};
 use crate::record::Record;
 use crate::settings::Settings;
 use crate::target::Target;
 use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
+use bytes::Bytes;
 use flumen_model::{Code, Error, RaftGroupId, Result};
+use flumen_wire::node::{self, DescribeDeliveryRequest};
 use flumen_wire::{Settlement, Verdict};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -53,10 +55,10 @@ impl AsyncEngine for WorkerEngine {
 }
 
 impl AsyncEngine for Acknowledger {
-    type Waiters = BTreeMap<CallId, oneshot::Sender<Result<()>>>;
+    type Waiters = BTreeMap<CallId, oneshot::Sender<Result<Bytes>>>;
 
     fn deliver(&mut self, callers: &mut Self::Waiters) {
-        while let Some((call, result)) = self.next_range_result() {
+        while let Some((call, result)) = self.next_response() {
             // The caller may have stopped waiting.
             let _ = callers.remove(&call).map(|caller| caller.send(result));
         }
@@ -75,18 +77,24 @@ pub struct Job {
     deliveries: u8,
     raft_group: RaftGroupId,
     /// The lock is renewed while this exists.
-    _held: Option<Arc<()>>,
+    token: Option<Arc<LockToken>>,
 }
 
 impl Job {
     fn new(AcquiredRecord { raft_group, record, deliveries, token }: AcquiredRecord) -> Job {
-        Job { record, deliveries, raft_group, _held: token }
+        Job { record, deliveries, raft_group, token }
     }
 
     /// The delivery count, including this delivery. It is a lower bound: a leader failover forgets some
     /// deliveries.
     pub fn delivery_count(&self) -> u8 {
         self.deliveries
+    }
+
+    /// Whether the leader has refused to renew the lock. Another worker may then run this job, or in an
+    /// ordered queue the next one with its key, so a long job should check this and stop.
+    pub fn has_lost_lock(&self) -> bool {
+        self.token.as_ref().is_some_and(|token| token.is_lost())
     }
 
     /// An earlier name of [`Job::delivery_count`].
@@ -235,6 +243,19 @@ impl Worker {
         }
     }
 
+    /// Whether a job's previous delivery ended without an acknowledgement, for the command line.
+    #[doc(hidden)]
+    pub fn was_abandoned(&self, job: &Job) -> impl Future<Output = Result<bool>> + use<> {
+        let (caller, response) = oneshot::channel();
+        self.acknowledger.0.update(|engine, callers, now| {
+            callers.insert(engine.describe_delivery(job.raft_group, job.offset, now), caller)
+        });
+        async {
+            let body = response.await.unwrap_or_else(|_| Err(closed()))?;
+            Ok(node::decode_reply::<DescribeDeliveryRequest>(&body)?.was_abandoned)
+        }
+    }
+
     fn call(
         &self,
         raft_group: RaftGroupId,
@@ -244,7 +265,7 @@ impl Worker {
         self.acknowledger.0.update(|engine, callers, now| {
             callers.insert(engine.acknowledge_ranges(raft_group, ranges, now), caller)
         });
-        async { result.await.unwrap_or_else(|_| Err(closed())) }
+        async { result.await.unwrap_or_else(|_| Err(closed())).map(drop) }
     }
 
     async fn acknowledge(&self, jobs: &[Job], verdict: Verdict) -> Result<()> {

@@ -2,7 +2,7 @@
 
 mod jobs;
 mod redrive;
-mod running_keys;
+mod running_jobs;
 mod shell;
 mod worker;
 

@@ -230,3 +230,33 @@ fn a_job_that_crashes_a_parallel_worker_makes_no_other_job_a_dead_letter() {
         dead_letters.lines().count() == 1 && dead_letters.contains("crash")
     });
 }
+
+#[test]
+fn jobs_whose_commands_have_failed_still_run_in_parallel() {
+    let (_directory, node) = queue_with("a:1\nb:2\nc:3\n");
+    node.ok(&words("topic alter q --set queue.retry.ms=0"));
+    let files = tempfile::tempdir().unwrap();
+    let command = "job=$(cat); echo >> runs.$job; [ $(wc -l < runs.$job) -gt 2 ] || exit 1; touch $job; \
+        timeout 20 sh -c 'until [ -e 1 -a -e 2 -a -e 3 ]; do sleep 0.05; done'";
+    let mut worker = node.command(&words("queue consume q --parallel 3 --count 9 --exec"));
+    assert!(worker.arg(command).current_dir(files.path()).output().unwrap().status.success());
+    assert_eq!(states(&node, "--state ready,waiting,running"), "");
+}
+
+#[test]
+fn a_worker_says_that_it_has_lost_a_lock_while_the_command_still_runs() {
+    let (_directory, node) = queue_with("17:new\n");
+    node.ok(&words("topic alter q --set queue.lock.ms=1000"));
+    let files = tempfile::tempdir().unwrap();
+    let notes = files.path().join("notes");
+    let mut worker = node.command(&["queue", "consume", "q", "--exec", "touch started; sleep 600"]);
+    worker.current_dir(files.path()).stderr(std::fs::File::create(&notes).unwrap());
+    let worker = ChildGuard(worker.spawn().unwrap());
+    until("the job has started", || files.path().join("started").exists());
+    send_signal(worker.0.id(), "STOP");
+    until("its lock has expired", || !states(&node, "").contains("running"));
+    send_signal(worker.0.id(), "CONT");
+    until("the worker says so", || {
+        std::fs::read_to_string(&notes).unwrap().contains("lock of q/0 0 was lost")
+    });
+}

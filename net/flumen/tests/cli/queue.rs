@@ -1,6 +1,7 @@
 //! Tests of queues on the command line: records that the queue's own group has consumed are deleted, and
 //! unconsumed ones are never skipped.
 
+use crate::common::cluster::{Cluster, free_address};
 use crate::common::small_disk::on_small_disk;
 use crate::common::{ChildGuard, Node, assert_output, node, numbers, output_text, sorted, until};
 use flumen_client::{Client, NewRecord, ProducerSettings, Settings, WorkerSettings};
@@ -321,4 +322,17 @@ fn a_redrive_moves_jobs_whose_invalid_due_times_are_older_than_the_setting() {
     node.ok(&["topic", "alter", "jobs", "--set", "queue.schedule.enable=true"]);
     assert_output(&node.run(&["queue", "redrive", "jobs"]), 0, "from 2 jobs");
     assert_eq!(node.ok(&["queue", "consume", "jobs", "--count", "3"]), "malformed\ndistant\nplain\n");
+}
+
+#[test]
+fn a_worker_that_reaches_only_one_node_runs_each_job_once() {
+    let cluster = Cluster::start(&[&format!("native_advertised={}", free_address())]);
+    let node = cluster.node(1);
+    node.ok(&["topic", "create", "jobs", "--queue", "--partitions", "6"]);
+    let jobs = String::from_iter((0..24).map(|job| format!("{job}:{job}\n")));
+    node.produce(&["jobs", "--key-separator", ":"], &jobs);
+    let worker =
+        ["queue", "consume", "jobs", "--parallel", "24", "--count", "24", "--exec", "sleep 4; echo $(cat)"];
+    assert_eq!(sorted(&node.ok(&worker)), Vec::from_iter(0..24));
+    assert_eq!(node.ok(&["queue", "consume", "jobs", "--idle", "5"]), "");
 }

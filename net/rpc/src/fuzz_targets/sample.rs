@@ -11,7 +11,8 @@ use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::mirror::*;
 use crate::queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, LeaveQueue, QueueStatus, ScanJobs,
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
+    ScanJobs,
 };
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
@@ -180,6 +181,7 @@ structs! {
     Acknowledge { raft_group member acknowledgements }
     LeaveQueue { raft_group connection }
     CloseShareSession { raft_group connection }
+    DescribeDelivery { raft_group offset }
     Holder { member connection }
     QueueStatus { counts first end since }
     Counts { ready acquired waiting dead }

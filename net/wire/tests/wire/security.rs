@@ -116,6 +116,7 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
         "01000000 1100000000000000 0900000000000000",
         "0000 01000000 1100000000000000 0200000000000000",
     ),
+    (FrameKind::DescribeDelivery, "1100000000000000 0200000000000000", "0000 01"),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -385,5 +386,9 @@ fn a_scan_of_jobs_has_its_documented_bytes() {
             is_dry_run: false,
         },
         ScanJobsReply { jobs: vec![job], next: None },
+    );
+    check(
+        DescribeDeliveryRequest { raft_group: RaftGroupId(17), offset: Offset(2) },
+        DescribeDeliveryReply { was_abandoned: true },
     );
 }

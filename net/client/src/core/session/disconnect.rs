@@ -79,6 +79,16 @@ impl Session {
         }
     }
 
+    /// Whether an endpoint's node has ever been reached, so that it cannot cause the fallback to proxying.
+    /// Otherwise this connects to it.
+    pub(crate) fn reach(&mut self, place: Endpoint, now: Moment) -> bool {
+        let is_reached = place.node == BOOTSTRAP || self.reached.contains(&place.node);
+        if !is_reached {
+            self.link(place, now);
+        }
+        is_reached
+    }
+
     /// Falls back to proxying if a reported leader has never been reachable for a while, perhaps because of
     /// NAT. The bootstrap node then forwards all requests, as for clients of protocol version 1.
     pub(super) fn check_unreachable_leaders(&mut self, now: Moment) {

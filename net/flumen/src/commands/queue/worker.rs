@@ -1,7 +1,7 @@
 //! `flumen queue consume`: a command-line worker. It accepts a record once the record has been printed, or
 //! once the `--exec` command has succeeded.
 
-use super::running_keys::RunningKeys;
+use super::running_jobs::{RunId, RunningJobs};
 use super::shell;
 use crate::command_watchdog::Watchdog;
 use crate::start::stop_on_signals;
@@ -20,14 +20,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, interval, timeout};
 
 /// The poll timeout, which bounds how long a signal goes unnoticed.
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// The exit code with which a command rejects a record.
 const REJECT_EXIT_CODE: i32 = 100;
-/// From this delivery on, the leader sends a record alone, because it may crash its worker.
+/// From this delivery on, a job whose last delivery ended without an acknowledgement may be crashing its
+/// workers.
 const SUSPECT_DELIVERY: u8 = 3;
+/// How often the worker looks for locks whose renewal has failed.
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the subcommand.
 pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
@@ -50,7 +53,7 @@ pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) ->
         .map_err(|error| Error::new(Code::LimitReached, format!("failed to start the client: {error}")))?;
     let client = Client::with_bootstrap_servers(servers.clone(), settings()).with_security(security());
     let is_ordered = topic.settings.iter().any(|(key, value)| key == "queue.order" && value == "key");
-    runtime.block_on(work(args, &client, format, &stop, RunningKeys::new(is_ordered)))
+    runtime.block_on(work(args, &client, format, &stop, RunningJobs::new(is_ordered)))
 }
 
 async fn work(
@@ -58,7 +61,7 @@ async fn work(
     client: &Client,
     format: &Format,
     stop: &AtomicBool,
-    keys: RunningKeys,
+    jobs: RunningJobs,
 ) -> Result<Exit> {
     // A command may take long, so acquire one record at a time and leave the rest to other workers.
     let records_max = match (args.count, &args.exec) {
@@ -70,7 +73,7 @@ async fn work(
         client.worker(&args.name, WorkerSettings { records_max, ..WorkerSettings::default() })?;
     let intake = Intake { args, stop, taken: 0, idle_since: Instant::now() };
     let result = match &args.exec {
-        Some(command) => run_all(command, intake, &mut worker, format, keys).await,
+        Some(command) => run_all(command, intake, &mut worker, format, jobs).await,
         None => print_all(intake, &mut worker, format).await,
     };
     // Releases the unprocessed records, so that other workers get them immediately.
@@ -128,26 +131,27 @@ async fn run_all(
     mut intake: Intake<'_>,
     worker: &mut Worker,
     format: &Format,
-    mut keys: RunningKeys,
+    mut jobs: RunningJobs,
 ) -> Result<()> {
     let watchdog = Arc::new(Watchdog::start()?);
-    let mut running = JoinSet::<(Result<ExitStatus>, Job)>::new();
+    let mut commands = JoinSet::<(RunId, Result<ExitStatus>)>::new();
     // A partition without a leader must not delay the acknowledgements of the others.
     let mut acknowledging = JoinSet::new();
+    let mut suspicions = JoinSet::<(RunId, bool)>::new();
+    let mut lock_checks = interval(LOCK_CHECK_INTERVAL);
     let mut result = Ok(());
     let mut has_ended = false;
-    // A crash costs every held job a delivery, so the worker acquires none while such a job runs.
-    let mut runs_suspect = false;
     loop {
-        let held = running.len() + acknowledging.len() + keys.waiting();
+        let held = jobs.count() + acknowledging.len();
+        // A crash costs every held job a delivery, so the worker acquires none while a suspect runs.
+        let has_capacity = !jobs.has_suspect() && held < intake.args.parallel.into();
         let mut admitted = None;
-        let wants_job = !has_ended && !runs_suspect && result.is_ok() && held < intake.args.parallel.into();
         tokio::select! {
             biased;
-            Some(ended) = running.join_next() => {
-                let (status, job) = ended.expect("running a command does not panic");
-                admitted = keys.finish(&job);
-                runs_suspect &= job.delivery_count() < SUSPECT_DELIVERY;
+            Some(ended) = commands.join_next() => {
+                let (run, status) = ended.expect("running a command does not panic");
+                let (job, next) = jobs.finish(run);
+                admitted = next;
                 let verdict = status.as_ref().map_or(Verdict::Return, |status| verdict_of(&job, *status));
                 acknowledging.spawn(worker.start_acknowledging(job, verdict));
                 result = result.and(status.map(drop));
@@ -156,22 +160,32 @@ async fn run_all(
                 result = result.and(ignore_lost_lock(acknowledged.expect("waiting does not panic")));
                 intake.idle_since = Instant::now();
             }
-            next = intake.next(worker, held > 0), if wants_job => match next {
-                Ok(Some(job)) if keys.is_repeated(&job) => intake.taken -= 1,
-                Ok(Some(job)) => admitted = keys.admit(job),
+            Some(suspicion) = suspicions.join_next() => {
+                let (run, is_suspect) = suspicion.expect("waiting does not panic");
+                jobs.set_suspect(run, is_suspect);
+            }
+            _ = lock_checks.tick(), if !commands.is_empty() => jobs.report_lost_locks(),
+            next = intake.next(worker, held > 0), if has_capacity && !has_ended && result.is_ok() => match next {
+                Ok(Some(job)) if jobs.is_repeated(&job) => intake.taken -= 1,
+                Ok(Some(job)) => admitted = jobs.admit(job),
                 Ok(None) => has_ended = true,
                 Err(error) => result = Err(error),
             },
             else => return result,
         }
-        if let Some(job) = admitted {
-            runs_suspect |= job.delivery_count() >= SUSPECT_DELIVERY;
-            let input = input_of(&job, format);
-            let command = command.to_owned();
-            let watchdog = watchdog.clone();
-            // On another thread, so that the runtime keeps renewing the record's lock.
-            running.spawn_blocking(move || (shell::run(&command, &input, &watchdog), job));
+        let Some(run) = admitted else { continue };
+
+        if jobs.job(run).delivery_count() >= SUSPECT_DELIVERY {
+            // It stays a suspect until the leader clears it. An older leader cannot.
+            jobs.set_suspect(run, true);
+            let was_abandoned = worker.was_abandoned(jobs.job(run));
+            suspicions.spawn(async move { (run, was_abandoned.await.unwrap_or(true)) });
         }
+        let input = input_of(jobs.job(run), format);
+        let command = command.to_owned();
+        let watchdog = watchdog.clone();
+        // On another thread, so that the runtime keeps renewing the record's lock.
+        commands.spawn_blocking(move || (run, shell::run(&command, &input, &watchdog)));
     }
 }
 

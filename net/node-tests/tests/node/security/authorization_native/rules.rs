@@ -115,6 +115,10 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::Settle => {
             needs(R::Settle(AcknowledgeRequest { group: queue, worker: 1, settlements: Vec::new() }), &worker)
         }
+        K::DescribeDelivery => {
+            let request = node::DescribeDeliveryRequest { raft_group: queue, offset: Offset(0) };
+            needs(R::DescribeDelivery(request), &worker)
+        }
         K::PreviewRetention => {
             let request = node::PreviewRetentionRequest { raft_groups: vec![group], retention_bytes: 1 };
             on_topic(R::PreviewRetention(request), Describe)
@@ -284,8 +288,8 @@ async fn is_served(client: &NativeClient, request: &R) -> bool {
         {
             true
         }
-        // The epoch is wrong, and there is no transaction.
-        Some(Code::ProducerFenced | Code::InvalidTransactionState) => true,
+        // The producer is wrong, and there is no transaction.
+        Some(Code::ProducerFenced | Code::UnknownTransactionalId | Code::InvalidTransactionState) => true,
         // The topic is not compacted.
         Some(Code::InvalidRequest) if matches!(request, R::Compact(_) | R::DescribeCompaction(_)) => true,
         Some(code) => panic!("{request:?} failed with {code:?}"),
