@@ -150,6 +150,11 @@ fn item(code: &str) -> usize {
     code.len()
 }
 
+/// The number of lines in `code`, whose comments are blanked, that are not blank.
+pub fn code_lines(code: &str) -> usize {
+    code.lines().filter(|line| !line.trim().is_empty()).count()
+}
+
 /// A function's name, location and length.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Function {
@@ -157,7 +162,7 @@ pub struct Function {
     pub name: String,
     /// The 1-based line of `fn`.
     pub line: usize,
-    /// The number of lines from `fn` to the closing brace.
+    /// The number of lines of code from `fn` to the closing brace.
     pub lines: usize,
 }
 
@@ -174,7 +179,7 @@ pub fn functions(code: &str) -> Vec<Function> {
             let text = &rest[..item(rest)];
             // A `fn` without a name is a type.
             if !name.is_empty() && text.ends_with('}') {
-                found.push(Function { name, line, lines: text.lines().count() });
+                found.push(Function { name, line, lines: code_lines(text) });
             }
         }
         let char = rest.chars().next().expect("not at the end");

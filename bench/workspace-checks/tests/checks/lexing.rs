@@ -46,11 +46,11 @@ fn inline_tests_are_blanked() {
 }
 
 #[test]
-fn functions_are_measured_from_fn_to_brace() {
+fn functions_are_measured_from_fn_to_brace_without_blank_lines() {
     let code = "fn one() {}\n\
         trait T { fn open(&self); }\n\
         fn two<F: Fn([u8; 2])>(\n    f: F,\n\
-        ) {\n    f([1, 2]);\n\
+        ) {\n\n    \n    f([1, 2]);\n\
         }\n";
     let found: Vec<_> = functions(code).into_iter().map(|it| (it.name, it.line, it.lines)).collect();
     assert_eq!(found, [("one".to_string(), 1, 1), ("two".to_string(), 3, 5)]);

@@ -1,7 +1,7 @@
 //! Checks of every source file: head comment, use of `unsafe` and runtimes, and length.
 
 use crate::{assert_no_findings, rust};
-use flumen_workspace_checks::rust_text::{functions, without_tests, words};
+use flumen_workspace_checks::rust_text::{code_lines, functions, without_tests, words};
 
 /// The C library, which takes pointers from its callers. It is not part of a node.
 const C_LIBRARY: &str = "net/client-c/src/";
@@ -17,7 +17,8 @@ const UNSAFE: [(&str, &str); 4] = [
 /// The crate names of the async runtimes.
 const RUNTIMES: [&str; 2] = ["glommio", "io_uring"];
 
-/// The maximum file length, and the length above which the test prints a note.
+/// The maximum file length, and the length above which the test prints a note. No limit counts comments or blank
+/// lines, so that none discourages them.
 const FILE_LINES_MAX: usize = 700;
 const FILE_LINES_NOTED: usize = 500;
 
@@ -176,8 +177,8 @@ fn modules_are_named_by_their_files() {
 #[test]
 fn files_stay_short() {
     let mut long = Vec::new();
-    for (source, _) in rust() {
-        let lines = source.text.lines().count();
+    for (source, parts) in rust() {
+        let lines = code_lines(&parts.code);
         if lines > FILE_LINES_MAX {
             long.push(format!("{} has {lines} lines", source.path));
         } else if lines > FILE_LINES_NOTED && !source.is_test() {
