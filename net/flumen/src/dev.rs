@@ -40,6 +40,18 @@ fn serve(args: &DevArgs, output: OutputFormat) -> Result<ExitCode> {
         print::note(&format!("warning: {problem}"));
     }
 
+    if !args.listen.is_loopback() {
+        print::note(&format!(
+            "warning: every client that reaches {} can read and delete all data",
+            args.listen
+        ));
+        if args.listen.is_unspecified() && args.advertise.is_none() {
+            print::note(
+                "note: Kafka clients are told to use loopback; for a container or another machine, add --advertise",
+            );
+        }
+    }
+
     if let Some((program, arguments)) = args.command.split_first() {
         // Standard output belongs to the command.
         print::note(&endpoints.ready_line());

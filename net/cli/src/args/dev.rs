@@ -1,17 +1,21 @@
 //! Arguments of `flumen dev`.
 
 use super::values::KeyValue;
-use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, value_parser};
 use flumen_model::node::topic::TopicName;
 use std::ffi::OsString;
+use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::str::FromStr;
+
+/// It leaves room for the ports of two more nodes.
+const PORT_MAX: i64 = 65_515;
 
 /// `flumen dev`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-The nodes listen on loopback and read no configuration file. Their data is deleted at the exit.
+The nodes listen on loopback, unless --listen says otherwise, and read no configuration file. Their data is deleted at the exit.
 
 Without a command, it uses port 9092 for Kafka clients, 9644 for native clients and 9645 for the console, \
 until Ctrl-C. With a command, it picks free ports, sets KAFKA_BOOTSTRAP_SERVERS and FLUMEN_SERVER, and exits \
@@ -20,6 +24,7 @@ with the command's code.
 Examples:
   flumen dev
   flumen dev --nodes 3 --topic orders:6
+  flumen dev --port 19092 --listen 0.0.0.0 --advertise host.docker.internal
   flumen dev --topic orders -- pytest")]
 pub struct DevArgs {
     /// The number of nodes.
@@ -33,7 +38,23 @@ pub struct DevArgs {
     /// Create this topic first, by default with one partition. Can be repeated.
     #[arg(long = "topic", value_name = "NAME[:PARTITIONS]", value_delimiter = ',')]
     pub topics: Vec<InitialTopic>,
-    /// Pick free ports, also without a command.
+    /// The Kafka port of the first node. Further nodes take the next ports.
+    #[arg(long, alias = "kafka-port", value_name = "PORT", value_parser = value_parser!(u16).range(1..=PORT_MAX))]
+    pub port: Option<u16>,
+    /// The native port of the first node. Each further node's is 10 higher.
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..=PORT_MAX))]
+    pub native_port: Option<u16>,
+    /// The port of the console.
+    #[arg(long, value_name = "PORT")]
+    pub http_port: Option<u16>,
+    /// The IP address of the Kafka and native ports. Every client that reaches it has all rights.
+    #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
+    pub listen: IpAddr,
+    /// The address that Kafka clients are told to use, if they cannot use the one of --listen. A port is the
+    /// first node's, as with --port.
+    #[arg(long, alias = "advertised", value_name = "HOST[:PORT]")]
+    pub advertise: Option<String>,
+    /// Pick free ports where none is given, also without a command.
     #[arg(long)]
     pub free_ports: bool,
     /// Set a configuration key of all nodes, such as auto_create_topics=false. Can be repeated.

@@ -1,6 +1,7 @@
 //! The running nodes of `flumen dev`.
 
 use super::POLL_INTERVAL;
+use super::config::locally;
 use crate::logging;
 use crate::start::{RunningNode, launch};
 use flumen_admin::health::{self, Check};
@@ -71,6 +72,10 @@ impl Cluster {
             Ok(ready.iter().all(Option::is_some))
         })?;
         self.listening = ready.into_iter().flatten().collect();
+        for node in &mut self.listening {
+            node.native = locally(node.native);
+            node.kafka[0] = locally(node.kafka[0]);
+        }
         self.console.attach(self.nodes[0].handle.clone(), self.listening[0].native);
 
         let list = |address: fn(&Listening) -> SocketAddr| {

@@ -4,7 +4,7 @@ use flumen_cli::args::dev::DevArgs;
 use flumen_config::{Config, LoadedConfig, NATIVE_PORT, Override, allowed_cpus};
 use flumen_model::{Code, Error, Result};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
 const KAFKA_PORT: u16 = 9092;
@@ -42,7 +42,10 @@ const FIXED_KEYS: [&str; 11] = [
 
 pub(super) fn of_nodes(args: &DevArgs, directory: &Path) -> Result<Vec<Config>> {
     if let Some(pair) = args.set.iter().find(|pair| FIXED_KEYS.contains(&pair.key.as_str())) {
-        let message = format!("`flumen dev` does not take the key {}; use `flumen start`", pair.key);
+        let message = format!(
+            "`flumen dev` does not take the key {}; use `flumen start`, or for addresses --port and --listen",
+            pair.key
+        );
         return Err(Error::new(Code::InvalidSetting, message));
     }
     let peers = peer_addresses(args.nodes).map_err(|error| {
@@ -63,10 +66,27 @@ fn overrides(args: &DevArgs, index: u16, peers: &[SocketAddr]) -> Result<Vec<Ove
     let cpus = allowed_cpus()?;
     let cpu = cpus[(std::process::id() as usize + usize::from(index)) % cpus.len()];
     settings.push(("cores", cpu.to_string()));
-    settings.push(("native", listen_address(args, NATIVE_PORT + NATIVE_PORT_STEP * index)?));
-    settings.push(("kafka", listen_address(args, KAFKA_PORT + index)?));
+    let port = |chosen: Option<u16>, usual: u16, step: u16| match chosen {
+        None if args.free_ports || !args.command.is_empty() => 0,
+        _ => chosen.unwrap_or(usual) + step * index,
+    };
+    let native = (args.listen, port(args.native_port, NATIVE_PORT, NATIVE_PORT_STEP));
+    settings.push(("native", free_address(native.into(), "--native-port")?));
+    settings.push(("kafka", free_address((args.listen, port(args.port, KAFKA_PORT, 1)).into(), "--port")?));
     if index == 0 {
-        settings.push(("http", listen_address(args, HTTP_PORT)?));
+        // The console has no login here, so it stays on loopback.
+        let http = (Ipv4Addr::LOCALHOST, port(args.http_port, HTTP_PORT, 0));
+        settings.push(("http", free_address(http.into(), "--http-port")?));
+    }
+    if !args.listen.is_loopback() {
+        settings.push(("insecure", true.to_string()));
+    }
+    if args.listen.is_unspecified() {
+        let local = locally((args.listen, 0).into()).ip().to_string();
+        settings.extend([("native_advertised", local.clone()), ("kafka_advertised", local)]);
+    }
+    if let Some(advertised) = &args.advertise {
+        settings.push(("kafka_advertised", advertised_by_node(advertised, index)));
     }
     if let Some(peer) = peers.get(usize::from(index)) {
         let members = Vec::from_iter((1..).zip(peers).map(|(node, address)| format!("{node}={address}")));
@@ -79,16 +99,35 @@ fn overrides(args: &DevArgs, index: u16, peers: &[SocketAddr]) -> Result<Vec<Ove
     Ok(settings.into_iter().map(to_override).collect())
 }
 
-/// A usual port that is in use is an error: with another one, the user's clients would reach the wrong
-/// broker.
-fn listen_address(args: &DevArgs, usual_port: u16) -> Result<String> {
-    let port = if args.free_ports || !args.command.is_empty() { 0 } else { usual_port };
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+/// A port that is in use is an error: with another one, the user's clients would reach the wrong broker.
+fn free_address(address: SocketAddr, flag: &str) -> Result<String> {
     TcpListener::bind(address).map_err(|error| {
-        let remedy = "stop the program that uses it, or pass --free-ports";
+        let remedy = if error.kind() == io::ErrorKind::AddrNotAvailable {
+            "give --listen an address of this machine".to_owned()
+        } else {
+            format!("stop the program that uses it, or pass --free-ports, or choose another with {flag}")
+        };
         Error::new(Code::NotReady, format!("failed to listen on {address}: {error}; {remedy}"))
     })?;
     Ok(address.to_string())
+}
+
+/// The address at which this machine reaches a listener.
+pub(super) fn locally(address: SocketAddr) -> SocketAddr {
+    match address {
+        SocketAddr::V4(_) if address.ip().is_unspecified() => (Ipv4Addr::LOCALHOST, address.port()).into(),
+        SocketAddr::V6(_) if address.ip().is_unspecified() => (Ipv6Addr::LOCALHOST, address.port()).into(),
+        _ => address,
+    }
+}
+
+/// The value of `--advertise`, with the port of this node if it has one. The settings report an invalid value.
+fn advertised_by_node(advertised: &str, index: u16) -> String {
+    let host_and_port =
+        advertised.rsplit_once(':').filter(|(host, _)| !host.contains(':') || host.ends_with(']'));
+    let own = host_and_port
+        .and_then(|(host, port)| Some((host, port.parse::<u32>().ok()?.checked_add(index.into())?)));
+    own.map_or_else(|| advertised.to_owned(), |(host, port)| format!("{host}:{port}"))
 }
 
 /// The members must know each other's ports before they listen. They use a loopback address of this process's

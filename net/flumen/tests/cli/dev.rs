@@ -98,3 +98,18 @@ fn mistakes_are_named_and_leave_no_file() {
     assert_output(&run(&["--set", "data=kept", "--", "true"]), 78, "use `flumen start`");
     assert_output(&run(&["--set", "listen=9092", "--", "true"]), 78, "the listen addresses are");
 }
+
+#[test]
+fn a_chosen_port_is_used_and_another_address_is_advertised() {
+    use rdkafka::consumer::{BaseConsumer, Consumer};
+    let directory = tempfile::tempdir().unwrap();
+    let address = crate::common::cluster::free_address();
+    let (host, port) = address.split_once(':').unwrap();
+    let args = ["--free-ports", "--listen", host, "--port", port, "--advertise", "127.0.0.9:19092"];
+    let (_process, ready) = start(directory.path(), &args);
+    assert!(ready.contains(&format!("kafka={address} http=127.0.0.1:")), "{ready}");
+    let client: BaseConsumer = ClientConfig::new().set("bootstrap.servers", &address).create().unwrap();
+    let metadata = client.fetch_metadata(None, std::time::Duration::from_secs(30)).unwrap();
+    assert_eq!((metadata.brokers()[0].host(), metadata.brokers()[0].port()), ("127.0.0.9", 19092));
+    assert_output(&dev(directory.path(), &args).output().unwrap(), 75, "choose another with --port");
+}
