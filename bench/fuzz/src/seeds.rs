@@ -9,6 +9,7 @@ mod machines;
 mod native_security;
 mod objects;
 mod peers;
+mod schemas;
 pub(crate) mod transactions;
 
 /// A seed: target name, file name and input.
@@ -21,6 +22,7 @@ pub fn all() -> Vec<Seed> {
         native_security::seeds(),
         kafka::seeds(),
         logins::seeds(),
+        schemas::seeds(),
         peers::seeds(),
         machines::seeds(),
         files::seeds(),

@@ -73,6 +73,9 @@ pub static TARGETS: &[Target] = &[
     target("jwt", flumen_sasl::fuzz_targets::jwt),
     target("jwks", flumen_sasl::fuzz_targets::jwks),
     target("certificate", flumen_tls::fuzz_targets::certificate),
+    // Records and schemas from a registry.
+    Target { memory_base: MACHINE_MEMORY, ..target("avro", flumen_schemas::fuzz_targets::avro) },
+    Target { memory_base: MACHINE_MEMORY, ..target("protobuf", flumen_schemas::fuzz_targets::protobuf) },
     // Other nodes.
     target("raft_message", flumen_replication::fuzz_targets::raft_message),
     Target {
