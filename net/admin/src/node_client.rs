@@ -8,6 +8,7 @@ use crate::credentials::{is_denied, security};
 use crate::selectors::{OffsetSpec, pattern};
 use flumen_client::blocking::{Client, RawConnection};
 use flumen_client::{Security, Servers, Settings};
+use flumen_model::node::topic::check_not_reserved;
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
 use flumen_wire::{
     DescribeRequest, FrameKind, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf,
@@ -258,6 +259,9 @@ impl NodeClient {
             .filter(|(distance, _)| *distance <= 3)
             .min();
         let hint = match nearest {
+            _ if check_not_reserved(name).is_err() => {
+                "Flumen keeps this state in no topic; see `flumen group` and `flumen transaction`".to_owned()
+            }
             Some((_, nearest)) => format!("did you mean {nearest}?"),
             None => {
                 format!("`flumen topic list` shows all topics, and `flumen topic create {name}` creates it")

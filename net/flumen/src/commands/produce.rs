@@ -336,10 +336,11 @@ impl LineProducer {
                     print::note(&format!("note: skipped {}", error.message));
                 }
                 Err(error) if error.code == Code::BatchTooLarge && args.expect_offset.is_none() => {
-                    return Err(Error::new(
-                        error.code,
-                        format!("{}; use --skip-too-large to skip such lines", error.message),
-                    ));
+                    let mut message = format!("{}; use --skip-too-large to skip such lines", error.message);
+                    if args.format.is_some() && args.compression == Compression::None {
+                        message += ", or --compression zstd if the record was compressed before";
+                    }
+                    return Err(Error::new(error.code, message));
                 }
                 ended => return ended.map(drop),
             }
@@ -433,7 +434,12 @@ pub(crate) fn run(args: &ProduceArgs, servers: &Servers, output: OutputFormat) -
     StallNotes::All.enable();
     let mut input = Input::open(args.file.as_deref())?;
     if args.format == Some(InputFormat::Json) {
-        input.lines.allow_line_bytes(json::LINE_BYTES_MAX);
+        let is_compressed = args.compression != Compression::None;
+        input.lines.allow_line_bytes(if is_compressed {
+            json::COMPRESSED_LINE_BYTES_MAX
+        } else {
+            json::LINE_BYTES_MAX
+        });
     }
     let mut producer = LineProducer::open(args, servers)?;
     let began = Instant::now();

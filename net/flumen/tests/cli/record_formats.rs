@@ -145,3 +145,32 @@ fn saved_records_that_do_not_suit_the_topic_are_written_with_a_warning() {
     assert!(produce_json(&node, "kept --repartition", &saved).stderr.starts_with(b"2 records written"));
     assert_output(&node.feed(&words("produce t --json"), saved.as_bytes()), 0, "use --format json");
 }
+
+#[test]
+fn a_large_record_that_compresses_well_survives_the_json_round_trip() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t"]);
+    let value = "0123456789".repeat(600_000);
+    let lines = format!("{{\"value\":\"before\"}}\n{{\"value\":\"{value}\"}}\n{{\"value\":\"after\"}}\n");
+    let produce = ["produce", "t", "--format", "json"];
+    assert_output(&node.feed(&produce, lines.as_bytes()), 64, "--compression zstd");
+    node.produce(&["t", "--format", "json", "--compression", "zstd"], &lines);
+    let stored = node.ok(&["consume", "t", "--from", "start", "--to-end"]);
+    assert!(stored == format!("before\nbefore\n{value}\nafter\n"));
+}
+
+#[test]
+fn advice_fits_the_mistake() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t", "--partitions", "7"]);
+    let produce = |line: &str| node.feed(&["produce", "t", "--format", "json"], line.as_bytes());
+    assert_output(&produce(r#"{"value": {"id": 1}}"#), 64, "jq -c '.value |= tojson'");
+    // The CRC-32 of this key is 0xcbf43926, and librdkafka takes its remainder.
+    let saved = format!(r#"{{"key":"123456789","value":"v","partition":{}}}"#, 0xcbf4_3926_u32 % 7);
+    assert!(!output_text(&produce(&saved)).contains("--repartition"));
+    assert_output(&node.run(&["consume", "__consumer_offsets"]), 64, "see `flumen group`");
+    let described = node.json(&["topic", "describe", "t"]);
+    let limit =
+        described["settings"].as_array().unwrap().iter().find(|one| one["key"] == "max.message.bytes");
+    assert!(limit.unwrap()["node_value"].as_str().unwrap().parse::<u64>().unwrap() > 1_000_000);
+}

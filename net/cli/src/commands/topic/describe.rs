@@ -94,7 +94,14 @@ pub(super) fn run(node_client: &mut NodeClient, name: Option<&String>, output: O
             ));
         }
     }
-    let all = List { topics: topics.iter().map(|topic| details(node_client, topic)).collect::<Result<_>>()? };
+    let mut all =
+        List { topics: topics.iter().map(|topic| details(node_client, topic)).collect::<Result<Vec<_>>>()? };
+    let batch_bytes_max = batch_bytes_max(node_client);
+    for setting in all.topics.iter_mut().flat_map(|topic| &mut topic.settings) {
+        if setting.key == "max.message.bytes" && setting.value.is_none() {
+            setting.node_value.clone_from(&batch_bytes_max);
+        }
+    }
     match &all.topics[..] {
         [only] if Some(&only.name) == name => output.print(only, TopicDetails::text),
         _ => {
@@ -102,6 +109,15 @@ pub(super) fn run(node_client: &mut NodeClient, name: Option<&String>, output: O
         }
     }
     Ok(())
+}
+
+/// The node's own limit, if the user may see its status. A denied request would be audited.
+fn batch_bytes_max(node_client: &mut NodeClient) -> Option<String> {
+    if !Rights(node_client).has(Operation::Describe, Resource::Cluster).ok()? {
+        return None;
+    }
+    let status = flumen_admin::status::of_shard(node_client, ShardId(0)).ok()?;
+    Some(status["batch_bytes_max"].as_u64()?.to_string())
 }
 
 fn details(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<TopicDetails> {

@@ -16,6 +16,9 @@ pub(super) struct Setting {
     pub(super) key: &'static str,
     /// `None` if the node's limits determine the value.
     pub(super) value: Option<String>,
+    /// What the node's limits give, where the node reports it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) node_value: Option<String>,
     pub(super) source: &'static str,
     pub(super) about: &'static str,
 }
@@ -54,6 +57,7 @@ pub(super) fn effective(set: &[(String, String)]) -> Vec<Setting> {
         (applies || set.is_some()).then(|| Setting {
             key: one.key,
             value: set.or_else(|| is_known.then_some(one.value)),
+            node_value: None,
             source,
             about: one.about,
         })

@@ -27,7 +27,9 @@ use crate::core::producer::batch_pool::{BatchMemory, BatchPool};
 use crate::core::producer::settings::ProducerSettings;
 use crate::core::producer::stamp::{ahead, restamp};
 use crate::core::producer::values::Append;
+use crate::core::subscriber::open::OPEN_BYTES_MAX;
 use bytes::Bytes;
+use flumen_model::batch::Compression;
 use flumen_model::batch::{BatchBuilder, Sequence};
 use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Kind, Offset, ProducerId, Result, UnixMillis};
@@ -112,6 +114,7 @@ impl Batch {
 #[derive(Debug)]
 pub(crate) struct SendQueue {
     acks: Acks,
+    compression: Compression,
     linger: Duration,
     batch_bytes: usize,
     in_flight_max: usize,
@@ -150,6 +153,7 @@ impl SendQueue {
     ) -> Result<SendQueue> {
         Ok(SendQueue {
             acks: settings.acks,
+            compression: settings.compression,
             linger: settings.linger,
             batch_bytes: settings.effective_batch_bytes(),
             in_flight_max: settings.batches_in_flight_max,
@@ -186,7 +190,11 @@ impl SendQueue {
         let mut tag = Some(append.tag);
         for record in append.records {
             // Only a single record can fail here: a conditional append was checked when it was accepted.
-            self.builder.append(record.timestamp, record.key, record.value, record.headers)?;
+            if let Err(error) =
+                self.builder.append(record.timestamp, record.key, record.value, record.headers)
+            {
+                return self.append_oversized(append, now, pool).ok_or(error);
+            }
             self.tags.push(tag.take());
         }
         if before == 0 {
@@ -198,6 +206,25 @@ impl SendQueue {
             self.close_open(pool);
         }
         Ok(after - before)
+    }
+
+    /// Gives a record that is too large for a batch one of its own, if compression makes it fit.
+    #[cold]
+    fn append_oversized(&mut self, append: &Append<'_>, now: Moment, pool: &mut BatchPool) -> Option<usize> {
+        let [record] = append.records else { return None };
+        if self.compression == Compression::None || !self.builder.is_empty() {
+            return None;
+        }
+        let mut large = BatchBuilder::new(0, self.compression).ok()?.with_uncompressed_limit(OPEN_BYTES_MAX);
+        // A trial, because the real batch uses up a sequence number.
+        large.append(record.timestamp, record.key, record.value, record.headers).ok()?;
+        if large.finish().len() > ORDINARY_BATCH_BYTES_MAX {
+            return None;
+        }
+        let ordinary = std::mem::replace(&mut self.builder, large);
+        let appended = self.append(append, now, pool);
+        self.builder = ordinary;
+        appended.ok()
     }
 
     /// Closes the open batch without lingering.

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The maximum decompressed size of a batch: enough for repetitive text, but not for a decompression bomb.
-const OPEN_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
+pub(crate) const OPEN_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 
 /// Validates the framing and checksums of a run of whole batches, and returns the offset after the last.
 pub(crate) fn check(run: &Bytes) -> Result<Offset> {

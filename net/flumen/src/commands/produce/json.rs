@@ -6,10 +6,14 @@ use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, PartitionNumber, Result, UnixMillis, hex};
 use serde::de::{self, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// JSON takes six bytes for a control character, and some more for the topic and the field names.
 pub(super) const LINE_BYTES_MAX: usize = 6 * ORDINARY_BATCH_BYTES_MAX + 1024;
+/// A record of 64 MiB, the most that `flumen consume` decompresses, in hexadecimal.
+pub(super) const COMPRESSED_LINE_BYTES_MAX: usize = 2 * 16 * ORDINARY_BATCH_BYTES_MAX + 1024;
 /// The parser's errors quote the input, which can be megabytes.
 const CAUSE_CHARS_MAX: usize = 200;
 
@@ -78,6 +82,9 @@ pub(super) fn record(line: &[u8], flags: &NewRecord, keeps_partition: bool) -> R
         return Err(invalid("the line is not a JSON object"));
     }
     let line: Line = serde_json::from_slice(line).map_err(|error| {
+        if let Some(message) = explain_fields(line) {
+            return Error::new(Code::InvalidRequest, message);
+        }
         // The parser sees one line at a time, so its line number would contradict the caller's.
         invalid(&error.to_string().replace(" at line 1 column ", " at column "))
     })?;
@@ -91,6 +98,26 @@ pub(super) fn record(line: &[u8], flags: &NewRecord, keeps_partition: bool) -> R
         headers: headers.chain(flags.headers.iter().cloned()).collect(),
         timestamp: line.timestamp.map(UnixMillis),
     })
+}
+
+/// The cause and the remedy for a line that is JSON, but whose key or value is no text.
+fn explain_fields(line: &[u8]) -> Option<String> {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(line).ok()?;
+    if fields.contains_key("key_schema") || fields.contains_key("value_schema") {
+        let message = "the line is from `flumen consume --decode`, and lacks the record's bytes; save the records \
+            without --decode";
+        return Some(message.to_owned());
+    }
+    let is_nested = |name: &&str| {
+        fields.get(*name).is_some_and(|json| {
+            !json.get().contains("\"hex\"") && serde_json::from_str::<Option<Text>>(json.get()).is_err()
+        })
+    };
+    let name = ["value", "key"].into_iter().find(is_nested)?;
+    Some(format!(
+        "its {name} must be a string; to store JSON as text, pipe the input through `jq -c '.{name} |= tojson'`, or \
+         omit --format to store each whole line"
+    ))
 }
 
 /// Whether a line looks like the output of `flumen consume --json`.

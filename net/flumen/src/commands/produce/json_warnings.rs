@@ -5,7 +5,7 @@ use flumen_admin::node_client::now;
 use flumen_cli::print;
 use flumen_client::NewRecord;
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{UnixMillis, partitioner};
+use flumen_model::{PartitionNumber, UnixMillis, partitioner};
 use flumen_wire::TopicMetadata;
 use std::num::NonZeroU32;
 
@@ -37,12 +37,23 @@ impl JsonWarnings {
             );
         }
         if let (Some(key), Some(partition)) = (&record.key, record.partition)
-            && self.partitions.take_if(|count| partitioner::of_key(key, *count) != partition).is_some()
+            && self.partitions.take_if(|count| !is_hashed_to(key, *count, partition)).is_some()
         {
             print::note(
                 "warning: a record's partition is not the one that its key hashes to, so later records with \
-                 that key may go elsewhere; --repartition chooses partitions by key",
+                 that key may go elsewhere; if the topic had another number of partitions, --repartition chooses them \
+                 by key, as Java's producer does",
             );
         }
     }
+}
+
+/// Whether the default partitioner of a common client puts a key into this partition.
+fn is_hashed_to(key: &[u8], partitions: NonZeroU32, partition: PartitionNumber) -> bool {
+    let of_librdkafka = crc32fast::hash(key) % partitions;
+    // sarama and kafka-go take the remainder of a signed FNV-1a hash.
+    let fnv =
+        key.iter().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193));
+    let of_go = fnv.cast_signed().unsigned_abs() % partitions;
+    partitioner::of_key(key, partitions) == partition || [of_librdkafka, of_go].contains(&partition.0)
 }

@@ -78,8 +78,11 @@ fn remarks(partition: &Partition) -> Vec<String> {
 /// The value is the last column, so that a long one does not widen the other rows.
 fn settings(settings: &[Setting]) -> Table {
     let mut table = Table::new(&[("SETTING", Left), ("FROM", Left), ("VALUE", Left)]);
-    for Setting { key, value, source, .. } in settings {
-        let value = value.as_ref().map_or("the node's limit".to_owned(), |value| readable(key, value));
+    for Setting { key, value, node_value, source, .. } in settings {
+        let value = value
+            .as_ref()
+            .or(node_value.as_ref())
+            .map_or("the node's limit".to_owned(), |value| readable(key, value));
         table.row([(*key).to_owned(), (*source).to_owned(), value]);
     }
     table
