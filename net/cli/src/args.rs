@@ -15,6 +15,7 @@ pub mod operations;
 pub mod queue;
 pub mod quota;
 pub mod records;
+pub mod registry;
 pub mod security;
 pub mod security_mode;
 pub mod service;

@@ -4,7 +4,9 @@
 use crate::args::values::unescaped;
 use crate::print::{escape, units};
 use flumen_client::Record;
+use flumen_schemas::Decoded;
 use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
 use std::io::{self, IsTerminal, Write};
 use std::str::FromStr;
 
@@ -75,13 +77,37 @@ impl Destination {
     }
 }
 
-fn write_field(field: char, record: &Record, to: Destination, out: &mut impl Write) -> io::Result<()> {
+/// The outcome of decoding a record's key and value. Each is `None` if it names no schema.
+#[derive(Debug, Default)]
+pub struct DecodedRecord {
+    /// The key.
+    pub key: Option<Decoded>,
+    /// The value.
+    pub value: Option<Decoded>,
+}
+
+fn json_of(decoded: Option<&Decoded>) -> Option<&str> {
+    decoded?.json.as_deref().ok()
+}
+
+/// The JSON of a part if it was decoded, and otherwise its bytes.
+fn shown<'a>(raw: Option<&'a [u8]>, decoded: Option<&'a Decoded>) -> &'a [u8] {
+    json_of(decoded).map(str::as_bytes).or(raw).unwrap_or_default()
+}
+
+fn write_field(
+    field: char,
+    record: &Record,
+    decoded: &DecodedRecord,
+    to: Destination,
+    out: &mut impl Write,
+) -> io::Result<()> {
     match field {
         't' => write!(out, "{}", record.topic),
         'p' => write!(out, "{}", record.partition),
         'o' => write!(out, "{}", record.offset),
-        'k' => to.write(record.key.as_deref().unwrap_or_default(), out),
-        'v' | 's' => to.write(record.value.as_deref().unwrap_or_default(), out),
+        'k' => to.write(shown(record.key.as_deref(), decoded.key.as_ref()), out),
+        'v' | 's' => to.write(shown(record.value.as_deref(), decoded.value.as_ref()), out),
         'h' => {
             let pairs = record
                 .headers
@@ -114,15 +140,40 @@ impl Serialize for Text<'_> {
     }
 }
 
+/// A key or a value.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Content<'a> {
+    Raw(Text<'a>),
+    Decoded(&'a RawValue),
+}
+
+impl<'a> Content<'a> {
+    fn of(raw: Option<&'a [u8]>, decoded: Option<&'a Decoded>) -> Option<Content<'a>> {
+        match json_of(decoded).and_then(|json| serde_json::from_str(json).ok()) {
+            Some(json) => Some(Content::Decoded(json)),
+            None => raw.map(|bytes| Content::Raw(Text(bytes))),
+        }
+    }
+}
+
 #[derive(Serialize)]
 struct Line<'a> {
     topic: &'a str,
     partition: u32,
     offset: u64,
     timestamp: i64,
-    key: Option<Text<'a>>,
-    value: Option<Text<'a>>,
+    key: Option<Content<'a>>,
+    value: Option<Content<'a>>,
     headers: Vec<HeaderLine<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_schema: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_error: Option<&'a String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_schema: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_error: Option<&'a String>,
 }
 
 #[derive(Serialize)]
@@ -134,17 +185,28 @@ struct HeaderLine<'a> {
 impl Format {
     /// Writes a record and a line break. It is generic, so the optimized `flumen` crate compiles it.
     pub fn write(&self, record: &Record, to: Destination, out: &mut impl Write) -> io::Result<()> {
+        self.write_decoded(record, &DecodedRecord::default(), to, out)
+    }
+
+    /// Like [`Format::write`], with JSON in place of each part that was decoded.
+    pub fn write_decoded(
+        &self,
+        record: &Record,
+        decoded: &DecodedRecord,
+        to: Destination,
+        out: &mut impl Write,
+    ) -> io::Result<()> {
         match self {
-            Format::Value => to.write(record.value.as_deref().unwrap_or_default(), out)?,
+            Format::Value => to.write(shown(record.value.as_deref(), decoded.value.as_ref()), out)?,
             Format::Json => match to {
-                Destination::Pipe => serde_json::to_writer(&mut *out, &line(record))?,
+                Destination::Pipe => serde_json::to_writer(&mut *out, &line(record, decoded))?,
                 // JSON itself escapes neither C1 nor bidirectional controls.
-                Destination::Terminal => to.write(&serde_json::to_vec(&line(record))?, out)?,
+                Destination::Terminal => to.write(&serde_json::to_vec(&line(record, decoded))?, out)?,
             },
             Format::Template(pieces) => {
                 return pieces.iter().try_for_each(|(text, field)| {
                     out.write_all(text.as_bytes())?;
-                    write_field(*field, record, to, out)
+                    write_field(*field, record, decoded, to, out)
                 });
             }
         }
@@ -153,15 +215,20 @@ impl Format {
 }
 
 #[inline]
-fn line(record: &Record) -> Line<'_> {
+fn line<'a>(record: &'a Record, decoded: &'a DecodedRecord) -> Line<'a> {
+    let (key, value) = (decoded.key.as_ref(), decoded.value.as_ref());
     let headers = record.headers.iter();
     Line {
         topic: &record.topic,
         partition: record.partition.0,
         offset: record.offset.0,
         timestamp: record.timestamp.0,
-        key: record.key.as_deref().map(Text),
-        value: record.value.as_deref().map(Text),
+        key: Content::of(record.key.as_deref(), key),
+        value: Content::of(record.value.as_deref(), value),
+        key_schema: key.map(|key| key.schema.to_string()),
+        key_error: key.and_then(|key| key.json.as_ref().err()),
+        value_schema: value.map(|value| value.schema.to_string()),
+        value_error: value.and_then(|value| value.json.as_ref().err()),
         headers: headers
             .map(|header| HeaderLine { key: Text(&header.key), value: header.value.as_deref().map(Text) })
             .collect(),

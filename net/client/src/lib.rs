@@ -74,6 +74,8 @@ pub use crate::core::subscriber::{
 };
 pub use crate::core::worker::WorkerSettings;
 pub use record::{Header, NewRecord, Record, RecordMetadata};
+#[doc(hidden)]
+pub use security::secret_file::password as read_password_file;
 pub use security::{PasswordMechanism, Security};
 pub use servers::Servers;
 pub use settings::Settings;

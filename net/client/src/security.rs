@@ -1,7 +1,7 @@
 //! The security settings of a client: TLS, and the credentials with which it logs in.
 
 mod profile;
-mod secret_file;
+pub(crate) mod secret_file;
 pub(crate) mod tls;
 
 use crate::servers::Servers;

@@ -4,6 +4,7 @@
 
 use super::cluster::{InitialCluster, Join, NodeNumber, Rack};
 use super::listener_security::ByListener;
+use super::schema_registry::UrlOrOff;
 use super::security::{LocationOrOff, LoginMethods, MappingRules, PathOrOff, Text};
 use super::units::{
     Address, AddressCounts, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count,
@@ -263,6 +264,14 @@ fn security() -> Vec<Key> {
         key!("" "console_history", Switch, console_history,
             "Whether the console samples the cluster even without a visitor, so that its plots cover the 15 \
              minutes before the first visit. It then takes a sample every 5 to 60 seconds."),
+        key!("" "schema_registry", UrlOrOff, schema_registry,
+            "The URL of your schema registry, with which the console decodes Avro and Protobuf records."),
+        key!("" "schema_registry_ca", PathOrAuto, schema_registry_ca,
+            "A PEM file with the CA of the schema registry. auto trusts the system's CAs."),
+        key!("" "schema_registry_user", Text, schema_registry_user,
+            "The user or API key at the schema registry, for basic authentication."),
+        key!("" "schema_registry_password_file", PathOrOff, schema_registry_password_file,
+            "A file with the password of schema_registry_user. It is read for each request."),
         key!("" "login_methods", LoginMethods, login.methods,
             "The accepted logins, of certificate, SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER and \
              GSSAPI. HTTP accepts passwords if any password mechanism is listed."),

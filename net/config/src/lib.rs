@@ -17,6 +17,7 @@ mod live;
 pub mod log_targets;
 #[cfg(test)]
 mod reference;
+pub mod schema_registry;
 mod security;
 mod service;
 mod show;
@@ -183,6 +184,14 @@ pub struct Config {
     pub insecure: bool,
     /// The folder with the node's certificate and secrets; `None` runs without security.
     pub security: Option<PathBuf>,
+    /// The schema registry with which the console decodes records.
+    pub schema_registry: Option<schema_registry::RegistryUrl>,
+    /// The CA of the schema registry; `None` trusts the system's.
+    pub schema_registry_ca: Option<PathBuf>,
+    /// The user at the schema registry; empty for no login.
+    pub schema_registry_user: String,
+    /// The file with that user's password.
+    pub schema_registry_password_file: Option<PathBuf>,
     /// How long a login lasts; 0 means for as long as its connection.
     pub session_lifetime_ms: u64,
     /// The restrictions on logins.
@@ -267,6 +276,10 @@ impl Default for Config {
             auto_create_topics: true,
             insecure: false,
             security: None,
+            schema_registry: None,
+            schema_registry_ca: None,
+            schema_registry_user: String::new(),
+            schema_registry_password_file: None,
             session_lifetime_ms: 0,
             login: LoginPolicy::default(),
             kafka_security: Vec::new(),

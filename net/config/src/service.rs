@@ -17,6 +17,8 @@ impl Config {
             &self.tls_client_ca,
             &self.tls_crl,
             &self.oauth_ca,
+            &self.schema_registry_ca,
+            &self.schema_registry_password_file,
             &self.kerberos_keytab,
             &self.profile,
         ];

@@ -4,10 +4,12 @@
 
 mod certificates;
 pub mod file_names;
+mod https;
 mod kerberos;
 mod local_admin;
 pub mod oauth;
 mod peer_secrets;
+pub mod schema_registry;
 mod watcher;
 
 pub use certificates::Certificates;

@@ -1,5 +1,6 @@
 //! Arguments of `flumen context`.
 
+use super::registry::RegistryArgs;
 use clap::Subcommand;
 
 const NAME_BYTES_MAX: usize = 64;
@@ -16,7 +17,7 @@ Examples:
   flumen --context prod topic list
   flumen context use prod")]
 pub enum ContextCommand {
-    /// Save --server and the path of --credentials under a name.
+    /// Save --server, the path of --credentials and a schema registry under a name.
     #[command(alias = "create")]
     Add {
         /// The context.
@@ -25,6 +26,9 @@ pub enum ContextCommand {
         /// Replace the context if it exists.
         #[arg(long)]
         replace: bool,
+        /// The registry for `flumen consume --decode`.
+        #[command(flatten)]
+        registry: RegistryArgs,
     },
     /// Make a context the default for later commands.
     #[command(alias = "select")]

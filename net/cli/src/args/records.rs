@@ -1,5 +1,6 @@
 //! Arguments of `flumen produce` and `flumen consume`.
 
+use super::registry::{DecodedParts, RegistryArgs};
 use super::values::{OffsetSpec, existing_path, partition};
 use crate::format::Format;
 use clap::builder::ArgPredicate;
@@ -141,7 +142,8 @@ Examples:
   flumen consume greetings --from start --to-end
   flumen consume orders refunds --last 10 --format %t/%p:%o:%v
   flumen consume orders --partition 3 --from 1500 --count 10 --format json
-  flumen consume orders --from @yesterday --until @-1h")]
+  flumen consume orders --from @yesterday --until @-1h
+  flumen consume orders --last 10 --decode --registry http://localhost:8081")]
 pub struct ConsumeArgs {
     /// The topics. A pattern with * or ? selects the topics that match when the command starts.
     #[arg(required = true, value_name = "TOPIC")]
@@ -193,4 +195,12 @@ pub struct ConsumeArgs {
     #[arg(short = 'Z', long, value_name = "TEXT")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "NULL")]
     pub null: Option<String>,
+    /// Print Avro and Protobuf as JSON, with the schemas of --registry or of the context's registry.
+    /// --decode=value leaves the keys as they are.
+    #[arg(long, value_enum, value_name = "PARTS", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "both")]
+    pub decode: Option<DecodedParts>,
+    /// The registry for `decode`.
+    #[command(flatten)]
+    pub registry: RegistryArgs,
 }

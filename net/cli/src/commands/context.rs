@@ -4,13 +4,16 @@ mod file;
 
 use super::credentials;
 use crate::args::context::ContextCommand;
+use crate::args::registry::RegistryArgs;
 use crate::args::{Cli, SERVER_VARIABLE, variable};
 use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat};
-use file::{Context, Contexts, ContextsFile, Entry};
+pub(super) use file::Context;
+use file::{Contexts, ContextsFile, Entry, RegistryEntry};
 use flumen_client::Security;
 use flumen_model::{Code, Error, Result};
 use serde::Serialize;
+use std::path::PathBuf;
 
 pub(super) const VARIABLE: &str = "FLUMEN_CONTEXT";
 
@@ -29,9 +32,14 @@ struct NamedEntry<'a> {
     entry: &'a Entry,
 }
 
+/// The name that the flag or the variable gives.
+pub(super) fn named(cli: &Cli) -> Option<String> {
+    cli.context.clone().or_else(|| Some(variable(VARIABLE)?.to_string_lossy().into_owned()))
+}
+
 /// The context that the flag, the variable or the file selects.
 pub(super) fn selected(cli: &Cli) -> Result<Option<Context>> {
-    let name = cli.context.clone().or_else(|| Some(variable(VARIABLE)?.to_string_lossy().into_owned()));
+    let name = named(cli);
     match ContextsFile::locate() {
         Err(_) if name.is_none() => Ok(None),
         file => file?.context(name.as_deref()),
@@ -46,8 +54,8 @@ pub(super) fn default_name() -> Option<String> {
 pub(super) fn run(command: &ContextCommand, cli: &Cli, output: OutputFormat) -> Result<()> {
     let file = ContextsFile::locate()?;
     let contexts = match command {
-        ContextCommand::Add { name, replace } => {
-            let entry = entry_of_flags(cli)?;
+        ContextCommand::Add { name, replace, registry } => {
+            let entry = entry_of_flags(cli, registry)?;
             file.update(|contexts| add(contexts, name, entry, *replace))?
         }
         ContextCommand::Use { name, .. } => file.update(|contexts| select(contexts, name.as_deref()))?,
@@ -60,6 +68,9 @@ pub(super) fn run(command: &ContextCommand, cli: &Cli, output: OutputFormat) -> 
         contexts: contexts.contexts.iter().map(|(name, entry)| NamedEntry { name, entry }).collect(),
     };
     output.print(&list, |list| text(command, list));
+    if let Some(error) = list.current.and_then(|name| contexts.get(name).err()) {
+        print::note(&format!("warning: the default {}", error.message));
+    }
     for name in [SERVER_VARIABLE, credentials::VARIABLE, VARIABLE] {
         if list.current.is_some() && variable(name).is_some() {
             print::note(&format!("note: {name} is set, and overrides the default context"));
@@ -69,16 +80,28 @@ pub(super) fn run(command: &ContextCommand, cli: &Cli, output: OutputFormat) -> 
 }
 
 /// Ignores the variables, which may be left over from work on another cluster.
-fn entry_of_flags(cli: &Cli) -> Result<Entry> {
+fn entry_of_flags(cli: &Cli, registry: &RegistryArgs) -> Result<Entry> {
     let security = cli.credentials.as_ref().map_or(Ok(Security::plaintext()), Security::from_file)?;
     let servers = cli.node.as_ref().or(security.servers()).ok_or_else(|| {
         Error::new(Code::InvalidRequest, "a context needs the address of a node; name it with --server")
     })?;
-    let credentials = cli.credentials.as_ref().map(std::path::absolute).transpose().map_err(|error| {
-        let message = format!("failed to resolve --credentials: {error}; give an absolute path");
-        Error::new(Code::InvalidRequest, message)
-    })?;
-    Ok(Entry { server: servers.to_string(), credentials })
+    let registry = match registry.settings()? {
+        Some(settings) => Some(RegistryEntry {
+            url: settings.url.to_string(),
+            ca: absolute("--registry-ca", settings.ca.as_ref())?,
+            user: settings.user,
+            password_file: absolute("--registry-password-file", settings.password_file.as_ref())?,
+        }),
+        None => None,
+    };
+    let credentials = absolute("--credentials", cli.credentials.as_ref())?;
+    Ok(Entry { server: servers.to_string(), credentials, registry })
+}
+
+fn absolute(flag: &str, path: Option<&PathBuf>) -> Result<Option<PathBuf>> {
+    path.map(std::path::absolute).transpose().map_err(|error| {
+        Error::new(Code::InvalidRequest, format!("failed to resolve {flag}: {error}; give an absolute path"))
+    })
 }
 
 fn add(contexts: &mut Contexts, name: &str, entry: Entry, may_replace: bool) -> Result<()> {

@@ -2,10 +2,11 @@
 
 pub use flumen_admin::credentials::{hint, is_denied, security, set};
 
-use super::context;
-use crate::args::{Cli, SERVER_VARIABLE, variable};
+use super::context::{self, Context};
+use crate::args::{Cli, SERVER_VARIABLE, values, variable};
 use crate::print;
 use flumen_client::{Security, Servers};
+use flumen_config::schema_registry::RegistrySettings;
 use flumen_model::{Code, Error, Result};
 use std::path::PathBuf;
 use std::process::Command;
@@ -13,9 +14,16 @@ use std::sync::OnceLock;
 
 pub(super) const VARIABLE: &str = "FLUMEN_CREDENTIALS";
 
-static CONTEXT_IN_USE: OnceLock<String> = OnceLock::new();
+/// The server and the credentials of the worker whose command this process is.
+const WORKER_SERVER_VARIABLE: &str = "FLUMEN_WORKER_SERVER";
+const WORKER_CREDENTIALS_VARIABLE: &str = "FLUMEN_WORKER_CREDENTIALS";
+
+static CONTEXT_IN_USE: OnceLock<Context> = OnceLock::new();
+/// The target, if flags or variables have named its server.
+static NAMED_TARGET: OnceLock<Target> = OnceLock::new();
 
 /// The cluster that a subcommand connects to.
+#[derive(Clone)]
 pub(super) struct Target {
     pub(super) servers: Servers,
     /// The settings file or folder that was read.
@@ -40,14 +48,22 @@ pub(super) fn load(cli: &Cli) -> Result<Target> {
             }
             print::note(&format!("warning: --context {name} is not used, because {source} names {servers}"));
         }
+        NAMED_TARGET.get_or_init(|| target.clone());
+    } else if let Some(servers) = variable(WORKER_SERVER_VARIABLE).filter(|_| context::named(cli).is_none()) {
+        let of_worker = |error: Error| Error::new(error.code, format!("the worker's connection: {error}"));
+        target.servers = values::servers(&servers.to_string_lossy()).map_err(of_worker)?;
+        if let (None, Some(path)) = (&target.credentials, variable(WORKER_CREDENTIALS_VARIABLE)) {
+            security = Security::from_file(&path).map_err(of_worker)?;
+            target.credentials = Some(path.into());
+        }
     } else if let Some(context) = context::selected(cli)? {
-        target.servers = context.servers;
-        if let (None, Some(path)) = (&target.credentials, context.credentials) {
+        target.servers = context.servers.clone();
+        if let (None, Some(path)) = (&target.credentials, context.credentials.clone()) {
             security = Security::from_file(&path)
                 .map_err(|error| Error::new(error.code, format!("context {}: {error}", context.name)))?;
             target.credentials = Some(path);
         }
-        CONTEXT_IN_USE.get_or_init(|| context.name);
+        CONTEXT_IN_USE.get_or_init(|| context);
     }
     set(security);
     Ok(target)
@@ -55,12 +71,25 @@ pub(super) fn load(cli: &Cli) -> Result<Target> {
 
 /// The context that this process connects to, if any.
 pub(crate) fn context_in_use() -> Option<&'static str> {
-    CONTEXT_IN_USE.get().map(String::as_str)
+    CONTEXT_IN_USE.get().map(|context| context.name.as_str())
 }
 
-/// Gives a child process the context in use, so that the user's default cannot send it to another cluster.
-pub fn pass_context(child: &mut Command) {
+/// The schema registry of the context in use, if it has one.
+pub fn registry_of_context() -> Option<RegistrySettings> {
+    CONTEXT_IN_USE.get()?.registry.clone()
+}
+
+/// Makes this process's cluster the default of a child, so that the user's default context cannot send the child
+/// to another one.
+pub fn pass_target(child: &mut Command) {
     child.envs(context_in_use().map(|name| (context::VARIABLE, name)));
+    let Some(Target { servers, credentials }) = NAMED_TARGET.get() else { return };
+    child.env(WORKER_SERVER_VARIABLE, servers.to_string());
+    // The command may change its directory.
+    match credentials.as_ref().and_then(|path| std::path::absolute(path).ok()) {
+        Some(path) => child.env(WORKER_CREDENTIALS_VARIABLE, path),
+        None => child.env_remove(WORKER_CREDENTIALS_VARIABLE),
+    };
 }
 
 /// The variable or the default context that sends subcommands to another node than the local one.

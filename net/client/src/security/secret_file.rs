@@ -19,7 +19,7 @@ pub(super) fn text(path: &Path) -> std::result::Result<String, String> {
 }
 
 /// A password. Spaces are part of it, and the line break and blank lines after it are not.
-pub(super) fn password(path: &Path) -> Result<String> {
+pub fn password(path: &Path) -> Result<String> {
     one_line(path, "password", |text| {
         let end = text.trim_end().len();
         text[end..].find(['\r', '\n']).map_or(text, |spaces| &text[..end + spaces])

@@ -3,6 +3,7 @@
 //! the output.
 
 mod bounds;
+mod decoding;
 mod last;
 mod output;
 
@@ -10,6 +11,7 @@ use super::committer::{OffsetCommitter, Offsets, retry_timeout};
 use crate::logging::StallNotes;
 use crate::start::stop_on_signals;
 use bounds::{Bounds, Newest};
+use decoding::Decoding;
 use flumen_admin::groups;
 use flumen_admin::node_client::{NodeClient, client};
 use flumen_cli::args::records::ConsumeArgs;
@@ -54,6 +56,7 @@ struct Consumer<'a> {
     /// Sorted by name.
     topics: Vec<TopicMetadata>,
     format: &'a Format,
+    decoding: Decoding,
     newest: Newest,
     out: Output,
     committer: Option<OffsetCommitter>,
@@ -73,6 +76,7 @@ struct Consumer<'a> {
 pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let args =
         &ConsumeArgs { to_end: args.to_end || args.until.is_some() || args.last.is_some(), ..args.clone() };
+    let decoding = Decoding::of(args)?;
     StallNotes::ExceptUnreachable.enable();
     let stop = stop_on_signals()?;
     let mut node_client = NodeClient::connect(servers)?;
@@ -105,6 +109,7 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
         subscriber: subscriber(args, &topics, &starts, servers)?,
         topics,
         format: if output == OutputFormat::Json { &Format::Json } else { &args.format },
+        decoding,
         out: Output::new(committer.is_none() && args.group.is_none()),
         next: committer.as_ref().map(|committer| committer.committed().clone()).unwrap_or_default(),
         committer,
@@ -356,12 +361,13 @@ impl Consumer<'_> {
     }
 
     fn print(&mut self, mut record: Record) -> Result<bool> {
+        let decoded = self.decoding.decode(&record);
         // JSON has its own null.
         if record.value.is_none() && *self.format != Format::Json {
             record.value = self.args.null.clone().map(Into::into);
         }
         self.printed += 1;
-        self.out.add(record, self.format);
+        self.out.add(record, &decoded, self.format);
         self.write_while(Output::has_chunk)
     }
 

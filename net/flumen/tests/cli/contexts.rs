@@ -159,3 +159,35 @@ fn a_change_reaches_the_target_of_a_linked_file() {
     assert_output(&home.run("context add prod --server 1"), 0, "saved");
     assert!(std::fs::read_to_string(target).unwrap().contains("prod"));
 }
+
+#[test]
+fn a_workers_server_replaces_only_the_default_context_of_its_commands() {
+    let home = Home::new();
+    let (_directory, prod) = node();
+    prod.ok(&["topic", "create", "on-prod"]);
+    assert_output(&home.run(&format!("context add prod --server {}", prod.addr)), 0, "");
+    assert_output(&home.run("context use prod"), 0, "");
+    let test = SecuredNode::start();
+    test.node.ok(&["topic", "create", "on-test", "--queue"]);
+    let worker = format!(
+        "queue consume on-test --count 1 --server {} --credentials {} --exec",
+        test.node.addr,
+        test.files.admin().display()
+    );
+    for (flags, topic) in
+        [("", "on-test"), ("--context prod", "on-prod"), (&format!("--server {}", prod.addr), "on-prod")]
+    {
+        test.node.produce(&["on-test"], "job\n");
+        let mut worker = home.command(&worker);
+        let output =
+            worker.arg(format!("{FLUMEN} topic list {flags}")).env("PATH", "/usr/bin:/bin").output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains(topic), "{flags}: {}", output_text(&output));
+    }
+}
+
+#[test]
+fn the_list_flags_a_default_that_does_not_exist() {
+    let home = Home::new();
+    home.write("current = \"prdo\"\n[contexts.prod]\nserver = \"1\"\n");
+    assert_output(&home.run("context list"), 0, "the default context \"prdo\" does not exist");
+}

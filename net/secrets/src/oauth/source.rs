@@ -2,15 +2,11 @@
 
 use super::invalid;
 use super::proxy::Proxy;
+use crate::https::{self, Get};
 use flumen_model::Result;
 use flumen_sasl::KeySet;
-use flumen_tls::Pem;
-use flumen_tls::rustls::pki_types::CertificateDer;
-use flumen_tls::rustls::pki_types::pem::PemObject;
-use flumen_tls::rustls::{self, ClientConfig, RootCertStore};
-use http::header::ACCEPT;
+use flumen_tls::rustls::{ClientConfig, RootCertStore};
 use http::{StatusCode, Uri};
-use reqwest::redirect::Policy;
 use std::error::Error;
 use std::fmt;
 use std::io::Read;
@@ -56,18 +52,17 @@ impl Source {
         let host = authority.host().trim_matches(['[', ']']);
         let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         let (roots, proxy) = match uri.scheme_str() {
-            Some("https") => (trust_roots(ca)?, proxy.filter(|proxy| proxy.applies_to(host))),
+            Some("https") => (
+                https::trust_roots(ca, "oauth_jwks", "oauth_ca")?,
+                proxy.filter(|proxy| proxy.applies_to(host)),
+            ),
             Some("http") if is_loopback => (RootCertStore::empty(), None),
             Some("http") => {
                 return Err(refuse("uses http beyond loopback, where the keys could be replaced in transit"));
             }
             _ => return Err(refuse("has an unsupported scheme")),
         };
-        let tls = ClientConfig::builder_with_provider(flumen_tls::provider().clone())
-            .with_safe_default_protocol_versions()
-            .expect("the provider supports TLS 1.2 and 1.3")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let tls = https::client_config(roots);
         Ok(Source::Url(Box::new(Endpoint { uri, tls, proxy, timeout: TIMEOUT })))
     }
 
@@ -115,23 +110,6 @@ fn check_size(document: Vec<u8>) -> Loaded {
     if document.len() > DOCUMENT_BYTES_MAX { Err("it is larger than 1 MiB".into()) } else { Ok(document) }
 }
 
-fn trust_roots(ca: Option<&Path>) -> Result<RootCertStore> {
-    let roots = match ca {
-        Some(ca) => {
-            CertificateDer::pem_slice_iter(Pem::read(ca)?.certificates_only()?.as_bytes()).flatten().collect()
-        }
-        None => rustls_native_certs::load_native_certs().certs,
-    };
-    if roots.is_empty() {
-        let message = "the system has no CA certificates to verify oauth_jwks with; install \
-                       ca-certificates, or set oauth_ca";
-        return Err(invalid(message.to_owned()));
-    }
-    let mut store = RootCertStore::empty();
-    store.add_parsable_certificates(roots);
-    Ok(store)
-}
-
 impl Endpoint {
     /// The environment's proxy may be meant for other programs, and may not reach an internal provider.
     fn download(&self) -> Loaded {
@@ -144,66 +122,22 @@ impl Endpoint {
     }
 
     fn get(&self, proxy: Option<&Proxy>) -> Loaded {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let document = runtime.block_on(self.request(proxy));
-        // Dropping the runtime would wait beyond the timeout for a DNS lookup that hangs.
-        runtime.shutdown_background();
-        document
-    }
-
-    async fn request(&self, proxy: Option<&Proxy>) -> Loaded {
-        let mut client = reqwest::Client::builder()
-            .no_proxy()
-            .tls_backend_preconfigured(self.tls.clone())
-            .timeout(self.timeout)
-            .redirect(Policy::none())
-            .user_agent("flumen");
-        if let Some(proxy) = proxy {
-            client = client.proxy(reqwest::Proxy::all(&proxy.url).map_err(explain)?);
-        }
-        let request = client.build().map_err(explain)?.get(self.uri.to_string());
-        let request = request.header(ACCEPT, "application/json, application/jwk-set+json");
-        let response = request.send().await.map_err(explain)?;
-        match response.status() {
-            StatusCode::OK => read_body(response).await,
-            status if status.is_redirection() => {
+        let request = Get {
+            url: &self.uri.to_string(),
+            accept: "application/json, application/jwk-set+json",
+            login: None,
+            proxy: proxy.map(|proxy| proxy.url.as_str()),
+            tls: &self.tls,
+            ca_setting: "oauth_ca",
+            timeout: self.timeout,
+            bytes_max: DOCUMENT_BYTES_MAX,
+        };
+        match request.send()? {
+            (StatusCode::OK, document) => check_size(document),
+            (status, _) if status.is_redirection() => {
                 Err(format!("the server responded with {status}; set the URL that it redirects to").into())
             }
-            status => Err(format!("the server responded with {status}").into()),
+            (status, _) => Err(format!("the server responded with {status}").into()),
         }
-    }
-}
-
-async fn read_body(mut response: reqwest::Response) -> Loaded {
-    let mut document = Vec::new();
-    while document.len() <= DOCUMENT_BYTES_MAX
-        && let Some(chunk) = response.chunk().await.map_err(explain)?
-    {
-        document.extend_from_slice(&chunk);
-    }
-    check_size(document)
-}
-
-/// The innermost cause of a failed request, without the URL, which may hold a secret.
-fn explain(error: reqwest::Error) -> String {
-    if error.is_timeout() {
-        return "the request timed out".to_owned();
-    }
-    let error = error.without_url();
-    let mut cause: &(dyn Error + 'static) = &error;
-    while let Some(inner) = cause_of(cause) {
-        cause = inner;
-    }
-    match cause.downcast_ref() {
-        Some(rustls::Error::InvalidCertificate(_)) => format!("{cause}; for a private CA set oauth_ca"),
-        _ => cause.to_string(),
-    }
-}
-
-fn cause_of<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
-    match error.downcast_ref::<std::io::Error>() {
-        // Its `source` skips the error that it wraps.
-        Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
-        None => error.source(),
     }
 }

@@ -3,8 +3,9 @@
 use crate::args::values;
 use crate::commands::security::folder;
 use flumen_client::Servers;
+use flumen_config::schema_registry::{RegistrySettings, RegistryUrl};
 use flumen_model::{Code, Error, Result};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::File;
@@ -21,6 +22,26 @@ const FIRST_LINE: &str = "# `flumen context` rewrites this file, and does not ke
 pub(super) struct Entry {
     pub(super) server: String,
     pub(super) credentials: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) registry: Option<RegistryEntry>,
+}
+
+/// The cluster's schema registry, as the file has it.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RegistryEntry {
+    #[serde(deserialize_with = "checked_url")]
+    pub(super) url: String,
+    pub(super) ca: Option<PathBuf>,
+    pub(super) user: Option<String>,
+    pub(super) password_file: Option<PathBuf>,
+}
+
+/// `context list` prints the URL, so one with a password must not get that far.
+fn checked_url<'de, D: Deserializer<'de>>(deserializer: D) -> std::result::Result<String, D::Error> {
+    let url = String::deserialize(deserializer)?.parse::<RegistryUrl>();
+    url.map(|url| url.to_string())
+        .map_err(|cause| serde::de::Error::custom(format!("the registry's url {cause}")))
 }
 
 /// The contents of the file.
@@ -48,6 +69,7 @@ pub(crate) struct Context {
     pub(crate) name: String,
     pub(crate) servers: Servers,
     pub(crate) credentials: Option<PathBuf>,
+    pub(crate) registry: Option<RegistrySettings>,
 }
 
 /// The location of the file, which need not exist.
@@ -98,7 +120,18 @@ impl ContextsFile {
         let servers = values::servers(&entry.server)
             .map_err(|error| self.invalid(format!("context {name}: {}", error.message)))?;
         let credentials = entry.credentials.as_deref().map(|path| self.resolve(path)).transpose()?;
-        Ok(Some(Context { name: name.to_owned(), servers, credentials }))
+        let registry = entry.registry.as_ref().map(|registry| self.registry(registry)).transpose()?;
+        Ok(Some(Context { name: name.to_owned(), servers, credentials, registry }))
+    }
+
+    fn registry(&self, entry: &RegistryEntry) -> Result<RegistrySettings> {
+        let resolve = |path: &Option<PathBuf>| path.as_deref().map(|path| self.resolve(path)).transpose();
+        Ok(RegistrySettings {
+            url: entry.url.parse().expect("it was checked when the file was read"),
+            ca: resolve(&entry.ca)?,
+            user: entry.user.clone(),
+            password_file: resolve(&entry.password_file)?,
+        })
     }
 
     /// A path that was written by hand may start with `~`, or be relative to the file.

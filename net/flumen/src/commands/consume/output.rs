@@ -2,7 +2,7 @@
 //! its caller while a pipe is full.
 
 use bytes::{Buf, BufMut, BytesMut};
-use flumen_cli::format::{Destination, Format};
+use flumen_cli::format::{DecodedRecord, Destination, Format};
 use flumen_client::Record;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -38,10 +38,10 @@ impl Output {
         }
     }
 
-    pub(super) fn add(&mut self, record: Record, format: &Format) {
+    pub(super) fn add(&mut self, record: Record, decoded: &DecodedRecord, format: &Format) {
         let before = self.bytes.len();
         format
-            .write(&record, self.destination, &mut (&mut self.bytes).writer())
+            .write_decoded(&record, decoded, self.destination, &mut (&mut self.bytes).writer())
             .expect("writing to memory cannot fail");
         self.left_bytes.push_back(self.bytes.len() - before);
         self.records.push_back(record);

@@ -28,7 +28,7 @@ const SHEBANG_BYTES_MAX: u64 = 256;
 pub(super) fn run(command: &str, input: &[u8], watchdog: &Watchdog) -> Result<ExitStatus> {
     let mut shell = Command::new("sh");
     shell.args(["-c", command]).stdin(Stdio::piped());
-    credentials::pass_context(&mut shell);
+    credentials::pass_target(&mut shell);
     let status = watchdog.run(&mut shell, |mut child| {
         if let Some(mut stdin) = child.stdin.take() {
             // The command is not required to read its input.
