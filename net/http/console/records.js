@@ -51,38 +51,60 @@ export async function loadRecords(view) {
 
 const cutNote = (part) => part.is_cut && muted(` … ${bytes(part.bytes)} in total`);
 
+/** The JSON of a key or value that the node has decoded, and otherwise its bytes. */
+const readable = (part) => part?.decoded?.json ?? part;
+
 function excerpt(part) {
+  const { decoded } = part ?? {};
+  if (decoded?.json) return [badge("good", `schema ${decoded.schema}`), " ", decoded.json.text, cutNote(decoded.json)];
   if (!part?.bytes) return muted(part ? "empty" : "null");
-  const schema = schemaId(part);
-  const json = schema && framedJson(part);
-  return [schema && [badge("good", `schema ${schema}`), " "], json || [part.is_hex && muted("hex "), part.text], cutNote(part)];
+  const schema = !decoded && schemaId(part);
+  const json = schemaId(part) && framedJson(part);
+  return [
+    schema && [badge("good", `schema ${schema}`), " "],
+    decoded && [badge("warn", "not decoded"), " "],
+    json || [part.is_hex && muted("hex "), part.text],
+    cutNote(part),
+  ];
 }
 
-const valueUrl = (view, { partition, offset }) => view.url("value", new URLSearchParams({ name: view.name, partition, offset }));
+/** Why the node has failed to decode the records of a page. */
+function decodingErrors(records) {
+  const errors = (name) => records.map((record) => record[name]?.decoded).filter((decoded) => decoded?.error)
+    .map(({ schema, error }) => `A ${name} with schema ${schema}: ${error}`);
+  return [...new Set([...errors("value"), ...errors("key")])].slice(0, NOTES_MAX);
+}
+
+const valueUrl = (view, { partition, offset }, decoded = false) =>
+  view.url("value", new URLSearchParams({ name: view.name, partition, offset, ...(decoded && { decoded }) }));
 
 async function toggle(view, record) {
   const open = view.state.open === record ? null : record;
   view.set({ open, whole: null, format: null });
-  if (!open?.value?.is_cut || record.value.bytes > SHOWN_BYTES_MAX) return;
+  const shown = readable(open?.value);
+  if (!shown?.is_cut || shown.bytes > SHOWN_BYTES_MAX) return;
   // After a failure, the excerpt stays.
-  const whole = await fetch(valueUrl(view, record)).then((response) => response.ok && response.arrayBuffer()).catch(() => null);
+  const whole = await fetch(valueUrl(view, record, shown !== record.value)).then((response) => response.ok && response.arrayBuffer()).catch(() => null);
   if (whole && view.state.open === record) view.set({ whole: new Uint8Array(whole) });
 }
 
 function valueViews(view, record) {
   const [{ value }, { whole }] = [record, view.state];
-  const json = indentedJson(whole ?? bytesOf(value), schemaId(value));
+  const shown = readable(value);
+  const json = indentedJson(whole ?? bytesOf(shown), schemaId(shown));
   const views = Object.entries({
     JSON: json,
-    Text: !value.is_hex && (whole ? new TextDecoder().decode(whole) : excerpt(value)),
+    Text: !shown.is_hex && (whole ? new TextDecoder().decode(whole) : excerpt(value)),
     Hex: [hexDump(bytesOf(value)), cutNote(value)],
   }).filter(([, content]) => content);
   const [chosen, content] = views.find(([format]) => format === view.state.format) ?? views[0];
-  const download = `${view.name}-${record.partition}-${record.offset}.${json && !value.is_hex ? "json" : "bin"}`;
+  const file = `${view.name}-${record.partition}-${record.offset}`;
+  const download = `${file}.${json && !value.is_hex && shown === value ? "json" : "bin"}`;
   return [
     h("div.bar", {},
       views.map(([format]) => h("button", { onclick: () => view.set({ format }), "aria-pressed": String(format === chosen) }, format)),
-      h("a", { href: valueUrl(view, record), download }, `Download ${bytes(value.bytes)}`)),
+      h("a", { href: valueUrl(view, record), download }, `Download ${bytes(value.bytes)}`),
+      shown !== value && h("a", { href: valueUrl(view, record, true), download: `${file}.json` }, "Download JSON")),
     h("pre.payload", {}, content),
   ];
 }
@@ -92,7 +114,7 @@ function valueCell(view, record) {
   const command = `flumen consume --partition ${record.partition} --from ${record.offset} --count 1 ${argument(view.name)}`;
   return [
     h("button", { onclick: () => toggle(view, record), "aria-expanded": String(isOpen) }, muted(isOpen ? "▾ " : "▸ "), h("code", {}, excerpt(record.value))),
-    isOpen && record.value?.bytes > 0 && valueViews(view, record),
+    isOpen && readable(record.value)?.bytes > 0 && valueViews(view, record),
     isOpen && h("pre", {},
       record.headers.map(([name, content]) => [h("b", {}, excerpt(name)), ": ", excerpt(content), "\n"]),
       record.more_headers > 0 && muted(`${counted(record.more_headers, "more header")}\n`),
@@ -141,11 +163,13 @@ function results(view, data) {
     text(`Time (UTC), ${isNewestFirst ? "newest" : "oldest"} first`, (row) => row.time_ms, timestamp),
     number("Partition", (row) => row.partition),
     number("Offset", (row) => row.offset, String),
-    text("Key", (row) => row.key, (key) => h("code", { title: key?.text }, excerpt(key))),
+    text("Key", (row) => row.key, (key) => h("code", { title: readable(key)?.text }, excerpt(key))),
     { ...text("Value", (row) => row, (row) => valueCell(view, row)), style: "wide" },
   ];
   const remedy = view.query.has("tail") ? "Records may be missing." : `Press ${data.is_newest_first ? "Older" : "Newer"} to continue it.`;
+  const errors = decodingErrors(rows);
   return [
+    errors.length > 0 && banner("warn", "Some records are shown as raw bytes", errors),
     notes.length > 0 && banner("warn", "Some partitions are left out", notes),
     isIncomplete(data) && !data.isScanning && banner("warn", `The scan stopped before the end of the log. ${remedy}`),
     card(null, h("div.bar", {}, controls(view, data)), table(fields, rows, data.isScanning ? "Searching…" : "No records found.")),

@@ -63,6 +63,7 @@ pub(super) struct Console {
     hosts: Vec<String>,
     requests: Arc<Semaphore>,
     pool: pool::Pool,
+    decoder: records::SharedDecoder,
     /// A standalone node has no addresses in its metadata.
     kafka_listeners: Vec<SocketAddr>,
     topic_defaults: TopicSettings,
@@ -82,6 +83,7 @@ impl Console {
                     hosts: configured.chain(config.advertised_hosts()).collect(),
                     requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
                     pool: Default::default(),
+                    decoder: records::SharedDecoder::of(config),
                     kafka_listeners: config.kafka.clone(),
                     topic_defaults: config.topic.clone(),
                     limits: config.limits.clone(),

@@ -2,6 +2,7 @@
 //! respond.
 
 mod cluster;
+mod decoding;
 mod groups;
 mod health;
 mod records;

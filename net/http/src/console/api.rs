@@ -75,7 +75,9 @@ impl Api<'_> {
                 let name = name()?;
                 let query = parse(query)?;
                 viewer.require(Read, Topic(&name))?;
-                self.with_topic(&name, |client, topic| records::read(client, &topic, &query))
+                self.with_topic(&name, |client, topic| {
+                    records::read(client, &topic, &query, &self.console.decoder)
+                })
             }
             "api/jobs" => self.jobs(&name()?),
             "api/nodes" => {
@@ -103,7 +105,7 @@ impl Api<'_> {
         let Named { name } = parse(query)?;
         let place = parse(query)?;
         self.viewer.require(Read, Topic(&name))?;
-        self.with_topic(&name, |client, topic| records::value(client, &topic, &place))
+        self.with_topic(&name, |client, topic| records::value(client, &topic, &place, &self.console.decoder))
     }
 
     fn cluster(&self) -> Result<Value> {

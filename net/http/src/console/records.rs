@@ -1,14 +1,18 @@
 //! A page of a topic's records, before or after a position, optionally those that match a search. Only
 //! committed records are read, and no offset is committed.
 
+mod decoding;
 mod page;
 mod row;
 mod scan;
+
+pub(super) use decoding::SharedDecoder;
 
 use flumen_admin::node_client::NodeClient;
 use flumen_admin::selectors::OffsetSpec;
 use flumen_config::display;
 use flumen_model::{Code, Error, PartitionNumber, Result};
+use flumen_schemas::Part;
 use flumen_wire::{PartitionDescription, PartitionMetadata, TopicMetadata};
 use page::Page;
 use row::Filter;
@@ -53,6 +57,9 @@ pub(super) struct Query {
 pub(super) struct Place {
     partition: u32,
     offset: u64,
+    /// Whether the value is wanted as JSON, if it has a schema.
+    #[serde(default)]
+    decoded: bool,
 }
 
 fn invalid(message: &str) -> Error {
@@ -91,10 +98,15 @@ impl Query {
     }
 }
 
-pub(super) fn read(client: &mut NodeClient, topic: &TopicMetadata, query: &Query) -> Result<Value> {
+pub(super) fn read(
+    client: &mut NodeClient,
+    topic: &TopicMetadata,
+    query: &Query,
+    decoder: &SharedDecoder,
+) -> Result<Value> {
     let began = Instant::now();
     let from = query.position()?;
-    let filter = Filter::new(query.key.as_deref(), query.text.as_deref())?;
+    let filter = Filter::new(query.key.as_deref(), query.text.as_deref(), decoder)?;
     let mut page = Page {
         cursor: cursor(query.cursor.as_deref())?,
         before: cursor(query.before.as_deref())?,
@@ -180,13 +192,19 @@ impl Search<'_> {
 }
 
 /// The value of one record.
-pub(super) fn value(client: &mut NodeClient, topic: &TopicMetadata, place: &Place) -> Result<Vec<u8>> {
+pub(super) fn value(
+    client: &mut NodeClient,
+    topic: &TopicMetadata,
+    place: &Place,
+    decoder: &SharedDecoder,
+) -> Result<Vec<u8>> {
     let partition = NodeClient::partition(topic, PartitionNumber(place.partition))?;
     let mut value = None;
     Scan::new(client, partition, SCAN_BYTES_MAX, SCAN_TIME_MAX).visit(
         place.offset..place.offset.saturating_add(1),
         |record| {
-            value = record.value.map(<[u8]>::to_vec);
+            let json = place.decoded.then(|| decoder.decode(&record, Part::Value)?.json.ok()).flatten();
+            value = json.map(String::into_bytes).or_else(|| record.value.map(<[u8]>::to_vec));
             false
         },
     )?;

@@ -179,3 +179,17 @@ fn a_time_without_a_zone_is_in_utc_whatever_the_zone_of_the_node() {
     assert_eq!(values(&node, "from=2026-01-01T10:00:00").0[0], "10");
     assert_eq!(values(&node, "from=2026-01-01T10:00:00-02:00").0[0], "12");
 }
+
+#[test]
+fn a_search_finds_text_that_json_has_escaped_and_counts_the_bytes_that_it_scans() {
+    with_topic(&[], |node| {
+        let saved = [r#""Z\u00fcrich""#, r#""\ud83d\ude00 a\/b \u003c""#];
+        node.produce(&["t"], &format!("{}\n{}\n{}", saved[0], saved[1], "other\n".repeat(100)));
+        for (text, found) in [("ZÜRICH", saved[0]), ("😀 a/b <", saved[1])] {
+            let query = serde_urlencoded::to_string([("from", "oldest"), ("text", text)]).unwrap();
+            assert_eq!(values(node, &query).0, [found]);
+        }
+        let (_, body) = http_request(http_of(node), "GET /console/api/records?name=t&from=oldest");
+        assert!(serde_json::from_str::<Value>(&body).unwrap()["scanned_bytes"].as_u64() > Some(0));
+    });
+}

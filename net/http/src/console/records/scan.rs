@@ -14,6 +14,10 @@ use std::time::{Duration, Instant};
 
 const FETCH_BYTES: u32 = 256 << 10;
 const DECOMPRESSED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
+/// A scan ends within a batch after this time, because each of its records can take long to decode.
+const BATCH_TIME_MAX: Duration = Duration::from_secs(3);
+/// The number of records between two readings of the clock.
+const CLOCK_INTERVAL: u64 = 8;
 
 pub(super) struct Scan<'a> {
     client: &'a mut NodeClient,
@@ -52,7 +56,7 @@ impl<'a> Scan<'a> {
     ) -> Result<(VecDeque<Row>, Range<u64>)> {
         let mut rows = VecDeque::new();
         let next = self.visit(range.clone(), |record| {
-            rows.extend(filter.matches(&record).then(|| Row::of(number, record)));
+            rows.extend(filter.select(number, record));
             rows.len() < PAGE_RECORDS
         })?;
         Ok((rows, range.start..next))
@@ -75,8 +79,8 @@ impl<'a> Scan<'a> {
             let bytes = self.bytes;
             let records = self.records;
             let next = self.visit(low..high, |record| {
-                if filter.matches(&record) {
-                    rows.insert(newer, Row::of(number, record));
+                if let Some(row) = filter.select(number, record) {
+                    rows.insert(newer, row);
                     rows.truncate(PAGE_RECORDS);
                 }
                 true
@@ -112,6 +116,8 @@ impl<'a> Scan<'a> {
             let run = self.client.call_shard(self.partition.shard, &fetch)?.batches;
             for batch in Batches::new(&run).take_while(|batch| batch.base_offset().0 < range.end) {
                 let payload = records::decompress(&batch, DECOMPRESSED_BYTES_MAX)?;
+                self.bytes += payload.len().max(batch.total_bytes());
+                let batch_until = Instant::now() + BATCH_TIME_MAX;
                 for record in Records::new(&batch, &payload).filter(|_| !batch.is_control()) {
                     let Some(record) = Some(record?).filter(|record| range.contains(&record.offset.0)) else {
                         continue;
@@ -121,9 +127,12 @@ impl<'a> Scan<'a> {
                     if !take(record) {
                         return Ok(next);
                     }
+                    if self.records.is_multiple_of(CLOCK_INTERVAL) && Instant::now() > batch_until {
+                        self.is_limited = true;
+                        return Ok(next);
+                    }
                 }
                 range.start = batch.next_offset().0.clamp(range.start, range.end);
-                self.bytes += payload.len().max(batch.total_bytes());
                 // One fetch can decompress to the whole byte limit.
                 if self.bytes >= self.bytes_max || Instant::now() > self.until {
                     break;
