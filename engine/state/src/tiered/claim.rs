@@ -1,6 +1,34 @@
 //! A cluster's claim on its folder in the object store. A copy of a cluster has the same ids, so each start
 //! of a whole cluster draws a tag for the names of its objects, and announces it with a rank. The highest
-//! rank may delete older objects.
+//! rank may delete older objects. `docs/development/safety.md` has the argument.
+//!
+//! The controller commits each transition of [`ClaimState`] in the metadata. A *rival* is a claim in the
+//! store that takes precedence over this one; see [`StoreClaim::rival`]. The first row that matches applies.
+//!
+//! A listing of the store's claims ([`StoreClaim::after_listing`]):
+//!
+//! | From | The listing has | To | Rank |
+//! |---|---|---|---|
+//! | `Outranked`, `Detached` | anything | unchanged | |
+//! | `TakingOver` | anything | `Announcing` | the highest, plus a takeover and a start |
+//! | `Recovering` | anything | `Announcing` | the highest, plus a start |
+//! | `Probation`, `Owner` | a rival that has only more starts | unchanged | the rival's, plus an objection and a start |
+//! | any other | a rival | `Outranked` | |
+//! | `Starting` | no rival | `Announcing` | its own, plus a start |
+//! | `Announcing` | no rival, and this claim | `Probation` | |
+//!
+//! Other events, which keep the rank:
+//!
+//! | From | Event | To | Tag |
+//! |---|---|---|---|
+//! | `Outranked`, `Detached`, `TakingOver`, `Recovering` | a forced recovery, or a start of the whole cluster | unchanged | new |
+//! | any other | a forced recovery ([`StoreClaim::in_term`]) | `Recovering` | new |
+//! | any other | a start of the whole cluster, or a clone of the controller's process | `Starting` | new |
+//! | `Probation` | ten minutes of checks without a rival | `Owner` | |
+//! | any | `flumen tiering detach` | `Detached` | |
+//! | any | `flumen tiering attach --accept-loss` ([`StoreClaim::taking_over`]) | `TakingOver` | new |
+//! | `Outranked`, `Detached` | `flumen tiering attach` | `Starting` | |
+//! | any with a tag | `flumen tiering set` with another store | `Starting` | |
 
 use super::{ObjectName, Stamp};
 use crate::metadata::flat::{Reader, put_list};
@@ -10,27 +38,48 @@ use flumen_replication::Term;
 
 /// The tag of the objects that a restore has copied. No start draws it.
 pub const RESTORED_TAG: u32 = 0;
-/// Further histories are known only by their claims.
+/// The most foreign tags that a claim remembers. Further histories are known only by their claims in the
+/// store.
 const FOREIGN_MAX: usize = 1024;
+
+/// The tag of a new start. It is never [`RESTORED_TAG`].
+fn tag_from(random: u32) -> u32 {
+    random.max(RESTORED_TAG + 1)
+}
 
 /// The precedence among a cluster and its copies, with the strongest part first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank {
+    /// How often an operator has discarded the other histories.
     takeovers: u32,
+    /// How often a running cluster has defended the store against a copy that started later.
     objections: u32,
+    /// Grows with every new rank, so each start of the whole cluster ranks above the previous one.
     starts: u32,
 }
 
 impl Rank {
-    /// Whether only further starts separate it from a lower rank, and no objection or takeover.
+    /// Whether only further starts separate this rank from a lower one, and no objection or takeover.
     pub fn follows(self, lower: Rank) -> bool {
-        self.starts > lower.starts && Rank { starts: lower.starts, ..self } == lower
+        self.takeovers == lower.takeovers && self.objections == lower.objections && self.starts > lower.starts
     }
 
-    /// That of a claim in the store. A copy has the default.
+    /// The rank in the name of a claim in the store. A cluster that knows it is a copy has the default rank.
     pub fn of(claim: &ObjectName) -> Rank {
         let Stamp { term, sequence } = claim.stamp;
         Rank { takeovers: term, objections: (sequence >> 32) as u32, starts: sequence as u32 }
+    }
+
+    fn after_start(self) -> Rank {
+        Rank { starts: self.starts.saturating_add(1), ..self }
+    }
+
+    fn after_objection(self) -> Rank {
+        Rank { objections: self.objections.saturating_add(1), ..self.after_start() }
+    }
+
+    fn after_takeover(self) -> Rank {
+        Rank { takeovers: self.takeovers.saturating_add(1), ..self.after_start() }
     }
 
     fn stamp(self) -> Stamp {
@@ -41,21 +90,22 @@ impl Rank {
 /// The tags of a cluster's recent starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lineage {
-    /// Those since the last takeover. The last is the current one.
+    /// The tags since the last takeover. The last one is the current tag.
     pub own: Vec<u32>,
-    /// The earlier ones. The history that was given up may have used them too.
+    /// The tags from before the last takeover. The discarded history may have used them too.
     pub superseded: Vec<u32>,
 }
 
 impl Lineage {
-    /// Whether it lists a tag.
+    /// Whether a tag is one of this cluster's, from before or after a takeover.
     pub fn has(&self, tag: u32) -> bool {
         self.own.contains(&tag) || self.superseded.contains(&tag)
     }
 
     /// Whether an object may be from before a takeover.
     pub fn is_superseded(&self, name: ObjectName) -> bool {
-        !self.superseded.is_empty() && name.tag() != RESTORED_TAG && !self.own.contains(&name.tag())
+        let has_taken_over = !self.superseded.is_empty();
+        has_taken_over && name.tag() != RESTORED_TAG && !self.own.contains(&name.tag())
     }
 
     pub(super) fn put(&self, out: &mut BytesMut) {
@@ -72,24 +122,24 @@ impl Lineage {
 /// What a cluster may do in its store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClaimState {
-    /// It has started, and has not seen the other claims yet.
+    /// The cluster has started, and has not listed the other claims yet.
     #[default]
     Starting,
-    /// The same after a forced recovery, which may have lost its own latest claims.
+    /// A forced recovery may have lost the cluster's latest claims, and it has not listed the store's yet.
     Recovering,
-    /// The same after an operator has given the other histories up.
+    /// An operator has discarded the other histories, and the cluster has not listed their claims yet.
     TakingOver,
-    /// It has its rank, and has yet to write its claim.
+    /// The cluster has its rank, and has yet to write its claim to the store.
     Announcing,
-    /// It uploads. It deletes only what it has written since its start, so that a running original can
-    /// object.
+    /// The cluster uploads. It deletes only what it has written since its start, so that a running original
+    /// can object.
     Probation,
-    /// It uploads and deletes.
+    /// The cluster uploads and deletes.
     Owner,
-    /// Another history has a higher rank. This one only reads, and adopts objects after a data loss or a
+    /// Another history has a higher rank. The cluster only reads, and adopts objects after a data loss or a
     /// restore.
     Outranked,
-    /// An operator has declared it a copy. It only reads.
+    /// An operator has declared the cluster a copy. It only reads.
     Detached,
 }
 
@@ -117,13 +167,13 @@ pub struct StoreClaim {
     pub changes: u64,
     /// The term of the last controller that has confirmed the current tag.
     pub term: u32,
-    /// Its rank.
+    /// The cluster's precedence among its copies.
     pub rank: Rank,
-    /// Its tags.
+    /// The tags of the cluster's own starts.
     pub lineage: Lineage,
-    /// The tags of the other histories that it has seen, in case the store loses their claims.
+    /// The tags of the other histories that the cluster has seen, in case the store loses their claims.
     pub foreign: Vec<u32>,
-    /// Its state.
+    /// What the cluster may do in the store.
     pub state: ClaimState,
 }
 
@@ -133,97 +183,177 @@ impl StoreClaim {
         self.lineage.own.last().copied()
     }
 
-    /// The name of its object. A copy keeps its tag known, but does not compete.
+    /// The name of the claim's object in the store. A copy keeps its tag known, but does not compete.
     pub fn name(&self) -> ObjectName {
         let rank = if self.state.is_copy() { Rank::default() } else { self.rank };
         ObjectName { stamp: rank.stamp(), random: 0 }.with_tag(self.tag().unwrap_or_default())
     }
 
-    /// The highest of the store's claims that precedes this one. Between two that run, the tag breaks a tie.
+    /// The highest rank among the store's claims that take precedence over this one.
     pub fn rival(&self, claims: &[ObjectName]) -> Option<Rank> {
-        let wins_tie = |other: &ObjectName| match self.state {
-            ClaimState::Starting => self.rank > Rank::default(),
-            state => state.writes() && *other > self.name(),
-        };
-        let precedes = |other: &&ObjectName| {
-            Rank::of(other) > self.rank
-                || (Rank::of(other) == self.rank && !self.lineage.has(other.tag()) && wins_tie(other))
-        };
-        claims.iter().filter(precedes).map(Rank::of).max()
+        claims.iter().filter(|other| self.yields_to(other)).map(Rank::of).max()
+    }
+
+    /// Whether a claim in the store takes precedence over this one.
+    fn yields_to(&self, other: &ObjectName) -> bool {
+        let rank = Rank::of(other);
+        if rank != self.rank {
+            return rank > self.rank;
+        }
+
+        // The cluster's own claim, of this start or of the previous one.
+        if self.lineage.has(other.tag()) {
+            return false;
+        }
+
+        // Another history has reached the same rank. A starting cluster yields to it, except at the default
+        // rank: that is the rank of the copies, which do not compete.
+        if self.state == ClaimState::Starting {
+            return self.rank > Rank::default();
+        }
+
+        // Two clusters that started at the same time both upload. Both compare the same two names, so
+        // exactly one of them yields.
+        self.state.writes() && *other > self.name()
     }
 
     /// Adds the other histories among the store's claims to [`Self::foreign`].
     pub fn note_foreign(&mut self, claims: &[ObjectName]) {
-        for tag in claims.iter().map(ObjectName::tag) {
-            if !self.lineage.has(tag) && !self.foreign.contains(&tag) && self.foreign.len() < FOREIGN_MAX {
+        for claim in claims {
+            let tag = claim.tag();
+            let is_known = self.lineage.has(tag) || self.foreign.contains(&tag);
+            if !is_known && self.foreign.len() < FOREIGN_MAX {
                 self.foreign.push(tag);
             }
         }
     }
 
-    /// The same in another state.
+    /// A copy of this claim in another state.
     pub fn in_state(&self, state: ClaimState) -> StoreClaim {
         StoreClaim { state, ..self.clone() }
     }
 
-    /// The claim under a new controller. If its process has not seen this cluster run, the cluster may be a
-    /// copy.
+    /// The claim under a new controller. `has_run` says whether the controller's process has seen this
+    /// cluster run. If it has not, the cluster may be a copy, and gets a new tag from `random`.
     pub fn in_term(&self, term: u32, has_run: bool, random: u32) -> StoreClaim {
+        // Only a forced recovery raises the term this far.
         let has_loss = term.saturating_sub(self.term) >= Term::LOSS_STEP;
         let mut next = StoreClaim { term, ..self.clone() };
+
+        // An ordinary failover of the controller keeps the tag and the state.
         if has_loss || !has_run {
-            next.lineage.own.push(random.max(RESTORED_TAG + 1));
-            next.state = match self.state {
-                state if state.is_copy() => state,
-                state @ (ClaimState::TakingOver | ClaimState::Recovering) => state,
-                _ if has_loss => ClaimState::Recovering,
-                _ => ClaimState::Starting,
-            };
+            next.lineage.own.push(tag_from(random));
+            next.state = self.state_after_start(has_loss);
+            assert!(!next.state.writes(), "a cluster uploads under a new tag only after it has claimed it");
         }
         next
     }
 
-    /// The claim after an operator has given the other histories up.
+    /// The state after a start of the whole cluster, or after a forced recovery if `has_loss`.
+    fn state_after_start(&self, has_loss: bool) -> ClaimState {
+        // Only an operator's command lets a copy compete again.
+        if self.state.is_copy() {
+            return self.state;
+        }
+
+        // The takeover or the recovery has not got its rank yet. As `Starting`, the cluster would yield to
+        // the claims that it is meant to outrank.
+        if matches!(self.state, ClaimState::TakingOver | ClaimState::Recovering) {
+            return self.state;
+        }
+
+        if has_loss { ClaimState::Recovering } else { ClaimState::Starting }
+    }
+
+    /// The claim after an operator has discarded the other histories.
     pub fn taking_over(&self, random: u32) -> StoreClaim {
-        let mut superseded = [&self.lineage.superseded[..], &self.lineage.own].concat();
-        // The list also marks the takeover, in a cluster that has had no tag.
-        superseded.extend(superseded.is_empty().then_some(RESTORED_TAG));
-        let lineage = Lineage { own: vec![random.max(RESTORED_TAG + 1)], superseded };
+        let mut superseded = self.lineage.superseded.clone();
+        superseded.extend_from_slice(&self.lineage.own);
+
+        // A list that is not empty also marks the takeover, so a cluster that has had no tag needs a filler.
+        if superseded.is_empty() {
+            superseded.push(RESTORED_TAG);
+        }
+
+        let lineage = Lineage { own: vec![tag_from(random)], superseded };
         StoreClaim { lineage, ..self.in_state(ClaimState::TakingOver) }
     }
 
-    /// The change that the claims in the store call for, if any.
+    /// The change that the claims in the store call for, if any. The file comment has the table.
     pub fn after_listing(&self, claims: &[ObjectName]) -> Option<StoreClaim> {
-        let rival = self.rival(claims);
-        let top = rival.unwrap_or(self.rank);
-        let mut next = self.in_state(ClaimState::Announcing);
-        next.rank = Rank { starts: top.starts.saturating_add(1), ..top };
-        match (self.state, rival) {
-            (ClaimState::Outranked | ClaimState::Detached, _) => return None,
-            (ClaimState::Starting, None) => {}
-            (ClaimState::TakingOver, _) => next.rank.takeovers = top.takeovers.saturating_add(1),
-            (ClaimState::Recovering, _) => {
-                let forgotten =
-                    claims.iter().filter(|one| Rank::of(one) > self.rank && !self.lineage.has(one.tag()));
-                next.lineage.own.splice(..0, forgotten.map(ObjectName::tag));
-            }
-            (state, Some(_)) if state.writes() && top.follows(self.rank) => {
-                next.state = state;
-                next.rank.objections = top.objections.saturating_add(1);
-            }
-            (_, Some(_)) => next = self.in_state(ClaimState::Outranked),
-            (ClaimState::Announcing, None) if claims.contains(&self.name()) => {
-                next = self.in_state(ClaimState::Probation)
-            }
-            (_, None) => return None,
+        // A copy stays one until an operator's command, even if its rival's claim disappears.
+        if self.state.is_copy() {
+            return None;
         }
-        Some(next)
+
+        let rival = self.rival(claims);
+        let highest = rival.unwrap_or(self.rank);
+        assert!(highest >= self.rank, "a claim's rank never falls");
+
+        // The operator has decided for this history. A takeover outranks any number of objections and starts.
+        if self.state == ClaimState::TakingOver {
+            return Some(self.announcing(highest.after_takeover()));
+        }
+
+        if self.state == ClaimState::Recovering {
+            return Some(self.after_recovery(claims, highest));
+        }
+
+        if let Some(rival) = rival {
+            // The rival has only started while this cluster was running, so it is the copy. An objection
+            // outranks it, however often it restarts.
+            if self.state.writes() && rival.follows(self.rank) {
+                return Some(StoreClaim { rank: rival.after_objection(), ..self.clone() });
+            }
+
+            // This cluster has started from an old snapshot, or has lost to an objection, a takeover or a
+            // tie.
+            return Some(self.in_state(ClaimState::Outranked));
+        }
+
+        // No history has gone further, so this start continues the latest one.
+        if self.state == ClaimState::Starting {
+            return Some(self.announcing(self.rank.after_start()));
+        }
+
+        // The claim must be in the store before the first upload. Another history takes an object whose tag
+        // has no claim for its own, and may delete it.
+        if self.state == ClaimState::Announcing && claims.contains(&self.name()) {
+            return Some(self.in_state(ClaimState::Probation));
+        }
+
+        None
+    }
+
+    /// The claim after a forced recovery, which may have rolled the metadata back. The higher claims in the
+    /// store count as this cluster's own forgotten starts. If one is that of a running cluster, that objects.
+    fn after_recovery(&self, claims: &[ObjectName], highest: Rank) -> StoreClaim {
+        let mut own = Vec::new();
+        for claim in claims {
+            if Rank::of(claim) > self.rank && !self.lineage.has(claim.tag()) {
+                own.push(claim.tag());
+            }
+        }
+
+        // The current tag must stay the last one.
+        own.extend_from_slice(&self.lineage.own);
+
+        let mut next = self.announcing(highest.after_start());
+        next.lineage.own = own;
+        next
+    }
+
+    /// This claim with a new rank, which the store does not have yet.
+    fn announcing(&self, rank: Rank) -> StoreClaim {
+        StoreClaim { rank, ..self.in_state(ClaimState::Announcing) }
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
         out.put_u64_le(self.changes);
         let Rank { takeovers, objections, starts } = self.rank;
-        [self.term, takeovers, objections, starts].into_iter().for_each(|value| out.put_u32_le(value));
+        for value in [self.term, takeovers, objections, starts] {
+            out.put_u32_le(value);
+        }
         self.lineage.put(out);
         put_list(out, &self.foreign, |out, tag| out.put_u32_le(*tag));
         out.put_u8(self.state as u8);
