@@ -208,7 +208,7 @@ pub struct ShardLog<B: IoBackend> {
     /// The data directory is known to have the feature for term ids.
     pub(crate) has_term_ids: Cell<bool>,
     /// Another node has seen the journal in a later state than the one that was recovered.
-    pub has_lost_writes: Cell<bool>,
+    has_lost_writes: Cell<bool>,
     /// The data directory is known to have the compaction feature.
     has_compaction: Cell<bool>,
     /// The ticket of the latest Raft group removal, until it is durable.
@@ -303,6 +303,16 @@ impl<B: IoBackend> ShardLog<B> {
     pub fn set_rate_limits(&self, limits: &Limits) {
         self.space.deletion_rate.set(Some(limits.deletion_bytes_per_second));
         self.open_files.scheduler.rate_min.set(limits.read_bytes_per_second_min);
+    }
+
+    /// Whether another node has seen the journal in a later state than the one that was recovered.
+    pub fn has_lost_writes(&self) -> bool {
+        self.has_lost_writes.get()
+    }
+
+    /// Sets or clears the warning that [`Self::has_lost_writes`] reports. The log itself does not act on it.
+    pub fn set_lost_writes(&self, has_lost_writes: bool) {
+        self.has_lost_writes.set(has_lost_writes);
     }
 
     /// The journal, for its metrics.

@@ -202,7 +202,7 @@ fn cluster_status<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value 
         "catching_up": status.catching_up,
         "without_leader": leaderless_here(shard, view),
         "diverged": status.diverged,
-        "lost_writes": shard.log().has_lost_writes.get(),
+        "lost_writes": shard.log().has_lost_writes(),
         "leaderless": status.leaderless,
         "behind": behind.collect::<Vec<_>>(),
         "records_missing": status.records_missing,

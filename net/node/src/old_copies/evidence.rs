@@ -13,7 +13,7 @@ const ALIGNMENT: usize = 16;
 /// What the responding node knows of the sender's node id.
 #[derive(Archive, Serialize, Deserialize, Debug, Default)]
 pub(crate) struct Evidence {
-    /// The journal positions that it remembers, encoded as in a heartbeat.
+    /// The journal positions that the responder remembers, encoded as in a heartbeat.
     pub(super) positions: Vec<u8>,
     pub(super) running: Option<RunningProcess>,
     /// The start ids of the processes that a later one has replaced.
@@ -25,9 +25,9 @@ pub(crate) struct Evidence {
 /// The process that exchanges heartbeats under a node id.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub(super) struct RunningProcess {
-    /// The random id of its start.
+    /// The random id of the process's start.
     pub(super) start: u32,
-    /// It has certainly run this long ago, or later.
+    /// The process has certainly run this long ago, or later.
     pub(super) seen_ms_ago: u64,
 }
 
@@ -59,7 +59,7 @@ impl Evidence {
         prepend(&rkyv::to_bytes::<Failure>(self).expect("serializing to memory cannot fail"), response)
     }
 
-    /// `None` in the response of an earlier release.
+    /// The evidence in a response; `None` if an earlier release has sent it.
     pub(crate) fn of(response: &[u8]) -> Option<Evidence> {
         rkyv::from_bytes::<Evidence, Failure>(extension_of(response)?).ok()
     }
@@ -70,11 +70,13 @@ impl StopReason {
         prepend(&rkyv::to_bytes::<Failure>(&self).expect("serializing to memory cannot fail"), request)
     }
 
+    /// The reason in an inquiry; `None` unless its sender stops.
     pub(crate) fn of(request: &[u8]) -> Option<StopReason> {
         rkyv::from_bytes::<StopReason, Failure>(extension_of(request)?).ok()
     }
 }
 
+/// Encodes [`MAGIC`], the extension's length, the extension, padding, and then the message.
 fn prepend(extension: &[u8], message: &[u8]) -> Vec<u8> {
     let mut all = [&MAGIC[..], &(extension.len() as u32).to_le_bytes(), extension].concat();
     all.resize(all.len().next_multiple_of(ALIGNMENT), 0);
@@ -82,6 +84,7 @@ fn prepend(extension: &[u8], message: &[u8]) -> Vec<u8> {
     all
 }
 
+/// The extension that [`prepend`] has put before a message, if there is a whole one.
 fn extension_of(message: &[u8]) -> Option<&[u8]> {
     let (length, rest) = message.strip_prefix(&MAGIC)?.split_first_chunk()?;
     rest.get(..u32::from_le_bytes(*length) as usize)

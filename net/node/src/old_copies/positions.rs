@@ -24,7 +24,9 @@ pub(super) struct Position {
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug)]
 #[repr(C)]
 pub(super) struct Gap {
+    /// The end that the start has recovered.
     pub(super) after: Position,
+    /// The LSN of the start's first write.
     pub(super) before: U64,
 }
 
@@ -52,7 +54,12 @@ fn put_by_node(out: &mut Vec<u8>, positions: &PositionsByNode) {
 
 fn take_by_node(bytes: &mut &[u8]) -> Option<PositionsByNode> {
     let count = bytes.try_get_u32_le().ok()?;
-    (0..count).map(|_| Some((NodeId(bytes.try_get_u32_le().ok()?), take_list(bytes)?.to_vec()))).collect()
+    let mut positions = PositionsByNode::new();
+    for _ in 0..count {
+        let node = NodeId(bytes.try_get_u32_le().ok()?);
+        positions.insert(node, take_list(bytes)?.to_vec());
+    }
+    Some(positions)
 }
 
 /// Whether `rest`, the unread end of `saved`, begins with the CRC of what precedes it.
@@ -68,8 +75,8 @@ pub(super) struct PositionExchange {
     starts: Vec<Vec<Gap>>,
     /// What the other nodes have last reported.
     remembered: PositionsByNode,
-    /// Later reports from before this node's crash. Snapshots of a whole cluster can be behind them, so they
-    /// only warn.
+    /// The last reports before this node's crash, which were saved without the delay. Snapshots of a whole
+    /// cluster can be behind them, so they only warn.
     recent: PositionsByNode,
     /// The nodes that have seen no later state of this one. Only they get its positions, which replace their
     /// evidence.
@@ -85,7 +92,8 @@ pub(super) struct PositionExchange {
 }
 
 impl PositionExchange {
-    /// A `saved` state that is corrupt counts as empty.
+    /// Adds the gaps of the current start to what [`Self::save`] has returned. A corrupt state counts as
+    /// empty.
     pub(super) fn new(gaps: Vec<Gap>, saved: &[u8]) -> Self {
         let mut exchange = Self::restore(saved).unwrap_or_default();
         exchange.starts.insert(0, gaps);
@@ -96,54 +104,103 @@ impl PositionExchange {
     /// Adds what [`Self::save_recent`] has returned, unless it is corrupt.
     pub(super) fn restore_recent(&mut self, saved: &[u8]) {
         let mut rest = saved;
-        self.recent = take_by_node(&mut rest).filter(|_| is_intact(saved, rest)).unwrap_or_default();
+        self.recent = match take_by_node(&mut rest) {
+            Some(recent) if is_intact(saved, rest) => recent,
+            _ => PositionsByNode::new(),
+        };
     }
 
+    /// The shards that lack the position at which another node has seen them.
     fn shards_behind(&self, seen: &[Position]) -> Vec<usize> {
         (0..seen.len()).filter(|shard| self.lacks(*shard, seen[*shard])).collect()
     }
 
     /// Whether a shard had never written up to exactly this position before the current start.
     fn lacks(&self, shard: usize, seen: Position) -> bool {
+        // Only the starts since the last change of the drive id can be compared. The current one is first.
         let gaps = self.starts.iter().filter_map(|gaps| gaps.get(shard));
         let gaps = Vec::from_iter(gaps.take_while(|gap| gap.after.drive_id == seen.drive_id));
+        let Some(current) = gaps.first() else { return false };
+
+        // The journal was once longer than this start has recovered it.
+        if seen.lsn > current.after.lsn {
+            return true;
+        }
+
+        // The journal is long enough, but an old copy may have grown past the position since its first start.
         let is_unknown_start = seen.start != 0 && gaps.iter().all(|gap| gap.after.start != seen.start);
-        let later = |gap: &&Gap| gap.after.lsn < seen.lsn;
-        gaps.first().is_some_and(later)
-            || gaps.iter().any(|gap| later(gap) && (seen.lsn < gap.before || is_unknown_start))
+        for gap in gaps {
+            // A position from before this gap's start says nothing about it, and may be of a forgotten start.
+            if seen.lsn <= gap.after.lsn {
+                continue;
+            }
+
+            // This directory has skipped the position, or has never had the start that wrote it.
+            if seen.lsn < gap.before || is_unknown_start {
+                return true;
+            }
+        }
+        false
     }
 
+    /// Whether some node has seen no later state of this one, and no node has shown one.
     pub(super) fn is_confirmed(&self) -> bool {
         !self.confirmed_by.is_empty() && self.outdated.is_empty()
     }
 
-    /// The payload of a heartbeat.
+    /// The payload of a heartbeat. It has up to three lists: this node's `own` positions, the recipient's
+    /// remembered ones, and the recipient's recent ones.
     pub(super) fn message_for(&self, node: NodeId, own: &[Position]) -> Bytes {
         let mut out = Vec::new();
+
+        // This node's positions replace the recipient's evidence, so that must have been checked first.
         put_list(&mut out, if self.confirmed_by.contains(&node) { own } else { &[] });
+
+        // A node that reports no positions may have restarted, and then waits for this evidence.
         if !self.reporting.contains(&node) {
-            put_list(&mut out, self.remembered.get(&node).map_or(&[], Vec::as_slice));
-            self.recent.get(&node).into_iter().for_each(|recent| put_list(&mut out, recent));
+            put_list(&mut out, self.remembered_of(node));
+            if let Some(recent) = self.recent.get(&node) {
+                put_list(&mut out, recent);
+            }
         }
         out.into()
     }
 
+    /// Takes the payload of a heartbeat; see [`Self::message_for`].
     pub(super) fn receive(&mut self, node: NodeId, mut message: &[u8]) {
-        match take_list::<Position>(&mut message).unwrap_or_default() {
-            [] => self.expect_restart(node),
+        let theirs = take_list::<Position>(&mut message).unwrap_or_default();
+        if let Some(first) = theirs.first() {
             // A frozen process that resumes must not erase the evidence of its successor.
-            [first, ..] if self.superseded(node).contains(&first.start.get()) => return,
-            theirs => {
-                theirs.clone_into(self.remembered.entry(node).or_default());
-                self.recent.remove(&node);
-                self.reporting.insert(node);
+            if self.superseded(node).contains(&first.start.get()) {
+                return;
             }
+            theirs.clone_into(self.remembered.entry(node).or_default());
+            self.recent.remove(&node);
+            self.reporting.insert(node);
+        } else {
+            self.expect_restart(node);
         }
-        if let Some(seen) = take_list(&mut message).filter(|_| !self.confirmed_by.contains(&node)) {
-            self.outdated.extend(self.shards_behind(seen));
-            self.behind_recent.extend(self.shards_behind(take_list(&mut message).unwrap_or_default()));
-            self.confirmed_by.extend(self.outdated.is_empty().then_some(node));
+
+        // A node that has confirmed this process remembers its new positions, which are beyond the recovered
+        // end and prove nothing.
+        if self.confirmed_by.contains(&node) {
+            return;
         }
+
+        let Some(seen) = take_list(&mut message) else { return };
+        let seen_recently = take_list(&mut message).unwrap_or_default();
+        self.outdated.extend(self.shards_behind(seen));
+        self.behind_recent.extend(self.shards_behind(seen_recently));
+
+        // An outdated process is never confirmed, so it reports no positions that would replace the evidence.
+        if self.outdated.is_empty() {
+            self.confirmed_by.insert(node);
+        }
+    }
+
+    /// The positions that a node has last reported.
+    fn remembered_of(&self, node: NodeId) -> &[Position] {
+        self.remembered.get(&node).map_or(&[], Vec::as_slice)
     }
 
     /// Records that a later process has replaced one of a node.
@@ -153,6 +210,7 @@ impl PositionExchange {
             superseded.remove(0);
         }
         superseded.push(start);
+        debug_assert!(superseded.len() <= STARTS_KEPT, "a node's restarts use bounded memory");
     }
 
     /// The starts of a node's processes that a later one has replaced.
@@ -173,7 +231,7 @@ impl PositionExchange {
     /// What this node remembers of another, for an inquiry.
     pub(super) fn evidence_for(&self, node: NodeId) -> Vec<u8> {
         let mut out = Vec::new();
-        put_list(&mut out, self.remembered.get(&node).map_or(&[], Vec::as_slice));
+        put_list(&mut out, self.remembered_of(node));
         out
     }
 
@@ -190,20 +248,24 @@ impl PositionExchange {
         take_list::<Position>(&mut message)?.first().map(|position| position.start.get())
     }
 
+    /// Sends a node its remembered positions again, until it reports new ones.
     pub(super) fn expect_restart(&mut self, node: NodeId) {
         self.reporting.remove(&node);
     }
 
+    /// Encodes the other nodes' positions and this node's starts, with a CRC.
     pub(super) fn save(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_by_node(&mut out, &self.remembered);
         out.put_u16_le(self.starts.len() as u16);
-        self.starts.iter().for_each(|gaps| put_list(&mut out, gaps));
+        for gaps in &self.starts {
+            put_list(&mut out, gaps);
+        }
         out.put_u32_le(crc32c::crc32c(&out));
         out
     }
 
-    /// The latest positions of each other node.
+    /// Encodes the latest positions of each other node, with a CRC.
     pub(super) fn save_recent(&self) -> Vec<u8> {
         let mut out = Vec::new();
         let mut latest = self.remembered.clone();
@@ -213,6 +275,7 @@ impl PositionExchange {
         out
     }
 
+    /// Decodes what [`Self::save`] has returned; `None` if it is corrupt.
     fn restore(saved: &[u8]) -> Option<Self> {
         let mut rest = saved;
         let mut all = PositionExchange { remembered: take_by_node(&mut rest)?, ..Self::default() };
