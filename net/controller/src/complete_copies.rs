@@ -8,6 +8,7 @@ use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
 use flumen_model::{Code, Error, Result};
 use flumen_rpc::Router;
 
+/// An error message names at most this many partitions.
 const PARTITIONS_NAMED_MAX: usize = 5;
 /// A replica that joins has applied nothing before its first snapshot.
 const FIRST_INDEX: u64 = 1;
@@ -35,6 +36,7 @@ pub(crate) fn corrupt_only_copy<'a>(
 fn disowns(command: &Command, view: &MetadataView, partition: &Partition, replica: &Replica) -> bool {
     match command {
         Command::Drive(change) => {
+            // A higher generation means a new drive, on which the shards' replicas start empty.
             !change.accepts_loss
                 && change.node == replica.node
                 && change.shards.contains(&replica.shard)
@@ -44,9 +46,12 @@ fn disowns(command: &Command, view: &MetadataView, partition: &Partition, replic
             // A sole voter's records are lost with its disk, and waiting would not bring them back.
             let is_sole =
                 partition.current_voters()[..] == [replica.place()] || partition.voters() == [*replica];
-            new.id == replica.node
-                && !is_sole
-                && view.node(new.id).is_some_and(|old| old.directory != new.directory)
+            if new.id != replica.node || is_sole {
+                return false;
+            }
+
+            // A node that keeps its directory keeps its records.
+            view.node(new.id).is_some_and(|old| old.directory != new.directory)
         }
         Command::RenewReplica { replica: id, .. } => *id == replica.id,
         _ => false,
@@ -56,10 +61,19 @@ fn disowns(command: &Command, view: &MetadataView, partition: &Partition, replic
 /// Whether the complete copies among some replicas are a majority of the voters. Each acknowledged record is
 /// on one of them then, even if they lag.
 fn are_enough(remaining: &[&ReplicaReport]) -> bool {
-    let complete = || remaining.iter().filter(|one| is_complete_copy(one, FIRST_INDEX));
-    let are_majority =
-        |voters: &Vec<u64>| 2 * complete().filter(|one| voters.contains(&one.replica)).count() > voters.len();
-    complete().max_by_key(|one| one.applied).is_some_and(|newest| newest.voters.iter().all(are_majority))
+    let complete = Vec::from_iter(remaining.iter().filter(|one| is_complete_copy(one, FIRST_INDEX)));
+
+    // The replica that has applied the most knows the latest configuration.
+    let Some(newest) = complete.iter().max_by_key(|one| one.applied) else { return false };
+
+    // A joint configuration has two sets of voters, and needs a majority of each.
+    for voters in &newest.voters {
+        let complete_voters = complete.iter().filter(|one| voters.contains(&one.replica)).count();
+        if 2 * complete_voters <= voters.len() {
+            return false;
+        }
+    }
+    true
 }
 
 /// Fails with [`Code::Busy`] while a replica that the command gives up may have the only copy of a record.
@@ -68,27 +82,43 @@ pub(crate) async fn check_disowning<B: IoBackend>(
     view: &MetadataView,
     command: &Command,
 ) -> Result<()> {
-    let all = view.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
-    let mut at_risk = Vec::from_iter(
-        all.filter(|(_, one)| one.replicas.iter().any(|replica| disowns(command, view, one, replica))),
-    );
-    if at_risk.is_empty() {
+    let mut affected = Vec::new();
+    for topic in view.topics() {
+        for partition in topic.partitions.iter() {
+            if partition.replicas.iter().any(|replica| disowns(command, view, partition, replica)) {
+                affected.push((topic, partition));
+            }
+        }
+    }
+    if affected.is_empty() {
         return Ok(());
     }
+
+    // Only the replicas know whether they are complete. One without a report counts as incomplete.
     let online = view.nodes().iter().filter(|node| !node.offline);
     let reports = ReplicaReports::collect(router, online, ReplicaReportScope::All).await;
-    at_risk.retain(|(_, partition)| {
-        let remaining =
-            partition.replicas.iter().filter(|replica| !disowns(command, view, partition, replica));
-        !are_enough(&Vec::from_iter(remaining.filter_map(|replica| reports.of_replica(partition, replica))))
-    });
-    if at_risk.is_empty() {
-        return Ok(());
+
+    let mut at_risk = Vec::new();
+    for (topic, partition) in affected {
+        let mut remaining = Vec::new();
+        for replica in partition.replicas.iter() {
+            if !disowns(command, view, partition, replica)
+                && let Some(report) = reports.of_replica(partition, replica)
+            {
+                remaining.push(report);
+            }
+        }
+        if !are_enough(&remaining) {
+            at_risk.push(format!("{}/{}", topic.name, partition.number));
+        }
     }
-    let names = at_risk
-        .iter()
-        .take(PARTITIONS_NAMED_MAX)
-        .map(|(topic, one)| format!("{}/{}", topic.name, one.number));
+
+    if at_risk.is_empty() { Ok(()) } else { Err(too_few_copies(command, &at_risk)) }
+}
+
+/// The refusal of a command that puts some partitions at risk.
+fn too_few_copies(command: &Command, at_risk: &[String]) -> Error {
+    let named = &at_risk[..at_risk.len().min(PARTITIONS_NAMED_MAX)];
     let remedy = match command {
         Command::Drive(_) => {
             "mount the old drive and run `flumen drive retry`. If it is lost, run `flumen drive replace` \
@@ -103,7 +133,7 @@ pub(crate) async fn check_disowning<B: IoBackend>(
         "too few complete replicas would remain of these partitions ({} in all): {}; wait until the other \
          nodes are online and in sync, or {remedy}",
         at_risk.len(),
-        Vec::from_iter(names).join(", ")
+        named.join(", ")
     );
-    Err(Error::new(Code::Busy, message))
+    Error::new(Code::Busy, message)
 }
