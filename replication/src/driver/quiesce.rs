@@ -37,16 +37,26 @@ impl Driver {
     /// Quiesces an idle Raft group: this replica leads, and every present member has responded recently and
     /// is up to date. Returns whether it is quiesced.
     pub fn quiesce(&mut self, basis: Liveness) -> bool {
-        if !self.is_quiesced() && self.is_quiet() {
-            let is_partial = self.members_left_out() > 0;
-            self.quiesce = Some(Quiescence::of(self, basis, is_partial));
-            self.is_commit_due |= !self.backlog.is_empty();
-            self.trim();
-            if is_partial {
-                self.raw.mut_store().detach_all();
-            }
-            self.raw.ping();
+        if self.is_quiesced() {
+            return true;
         }
+        if !self.is_quiet() {
+            return false;
+        }
+
+        let is_partial = self.members_left_out() > 0;
+        self.quiesce = Some(Quiescence::of(self, basis, is_partial));
+
+        // No tick or append may follow for a long time, so write the commit index and free the entries now.
+        self.is_commit_due |= !self.backlog.is_empty();
+        self.trim();
+        if is_partial {
+            // The entries that stay for a left-out member must not pin their receive buffers.
+            self.raw.mut_store().detach_all();
+        }
+
+        // This is the last heartbeat, which announces the quiescence.
+        self.raw.ping();
         self.is_quiesced()
     }
 
@@ -56,7 +66,7 @@ impl Driver {
         self.quiescence().is_some()
     }
 
-    /// What its quiescence rests on, if it is quiesced.
+    /// What this replica's quiescence rests on, if it is quiesced.
     pub fn quiescence(&self) -> Option<Liveness> {
         let Quiescence { term, end, basis, .. } = self.quiesce?;
         let has_leader = self.leader().is_some() && self.raw.raft.lead_transferee.is_none();
@@ -66,11 +76,19 @@ impl Driver {
     /// Whether all present followers of a quiesced leader have confirmed its last heartbeat. Earlier releases
     /// never do.
     pub fn have_all_quiesced(&self) -> bool {
-        let has_confirmed =
-            |at: u32| self.quiesce.is_some_and(|one| one.confirmed.unbounded_shr(at) & 1 != 0);
-        let is_left_out = |id| self.members().is_absent(id) || self.members().is_left_behind(id);
-        let mut members = self.conf().members().zip(0..);
-        members.all(|(id, at)| id == self.config.id || has_confirmed(at) || is_left_out(id))
+        let confirmed = self.quiesce.map_or(0, |state| state.confirmed);
+        for (id, position) in self.conf().members().zip(0..) {
+            let has_confirmed = confirmed.unbounded_shr(position) & 1 != 0;
+            if id != self.config.id && !has_confirmed && !self.is_left_out(id) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Whether a quiescence does without a member, because it is down, or lags with a full disk.
+    fn is_left_out(&self, id: ReplicaId) -> bool {
+        self.members().is_absent(id) || self.members().is_left_behind(id)
     }
 
     /// Ends quiescence. A leader notifies its members at once.
@@ -106,17 +124,28 @@ impl Driver {
     /// Whether a leader could quiesce.
     pub fn is_quiet(&self) -> bool {
         let end = self.last_index();
-        self.is_leader()
-            && (self.commit(), self.applied) == (end, end)
-            && self.in_flight.is_empty()
-            && self.candidacy == Candidacy::Willing
-            && self.raw.raft.lead_transferee.is_none()
-            && !self.raw.raft.has_pending_conf()
-            && !self.conf().is_joint()
-            && self.conf().members().all(|id| self.may_quiesce_with(id))
-            && 2 * self.members_left_out() < self.conf().voters.len()
-            && !self.members().needs_full_follower()
-            && self.members().missed_deletion().is_none()
+        let has_finished_log = self.commit() == end && self.applied == end && self.in_flight.is_empty();
+        if !self.is_leader() || !has_finished_log {
+            return false;
+        }
+
+        // A change of the leader or of the members needs messages and timeouts.
+        let may_transfer = self.candidacy != Candidacy::Willing || self.raw.raft.lead_transferee.is_some();
+        if may_transfer || self.raw.raft.has_pending_conf() || self.conf().is_joint() {
+            return false;
+        }
+
+        if !self.conf().members().all(|id| self.may_quiesce_with(id)) {
+            return false;
+        }
+
+        // Only a minority may be left out, or the others could not renew the lease.
+        if 2 * self.members_left_out() >= self.conf().voters.len() {
+            return false;
+        }
+
+        // A full follower still needs entries if the quorum depends on it, or if they delete records.
+        !self.members().needs_full_follower() && self.members().missed_deletion().is_none()
     }
 
     /// Whether a member needs no heartbeats from this leader.
@@ -125,9 +154,10 @@ impl Driver {
             // It must keep reporting until it is healthy again.
             return self.members().is_absent(id);
         }
-        if id == self.config.id || self.members().is_absent(id) || self.members().is_left_behind(id) {
+        if id == self.config.id || self.is_left_out(id) {
             return true;
         }
+
         // A member that declines transfers is missing something, and a slow one must keep reporting. A full one
         // reports by itself when it has space again.
         let is_healthy = self.responses.abstains(id) == Some(false) && !self.hints.is_slow(id);
@@ -144,28 +174,41 @@ impl Driver {
     /// Updates quiescence after a message. Anything but the leader's last heartbeat and the responses to it
     /// ends it.
     pub(super) fn update_quiescence(&mut self, kind: MessageType, mark: Option<QuiescenceMark>) {
-        match (kind, mark.filter(|mark| mark.term == u64::from(self.term().0))) {
-            (MessageType::MsgHeartbeatResponse, _)
-                if self.is_leader() && self.is_quiesced() && !self.is_quiet() =>
-            {
-                self.wake()
+        // A mark of another term says nothing about this one.
+        let mark = mark.filter(|mark| mark.term == u64::from(self.term().0));
+
+        if kind == MessageType::MsgHeartbeatResponse {
+            if self.is_leader() && self.is_quiesced() && !self.is_quiet() {
+                // The leader has work again, for example because the response reports a problem.
+                self.wake();
+            } else if let Some(mark) = mark {
+                self.record_confirmation(&mark);
             }
-            (MessageType::MsgHeartbeatResponse, None) => {}
-            (MessageType::MsgHeartbeatResponse, Some(mark)) => {
-                let bit = self
-                    .conf()
-                    .members()
-                    .position(|id| id == mark.from)
-                    .and_then(|at| 1u64.checked_shl(at as u32));
-                if let Some(state) = self.quiesce.as_mut().filter(|state| state.end == mark.commit) {
-                    state.confirmed |= bit.unwrap_or(0);
-                }
-            }
-            (_, Some(mark)) if !self.is_leader() && self.leader() == Some(mark.from) => {
-                self.quiesce = (mark.commit == self.last_index())
-                    .then(|| Quiescence::of(self, mark.basis, mark.is_partial));
-            }
-            _ => self.quiesce = None,
+            return;
+        }
+
+        // A follower quiesces only at its own leader's word, and only if its log ends where the leader's
+        // does.
+        if let Some(mark) = mark
+            && !self.is_leader()
+            && self.leader() == Some(mark.from)
+            && mark.commit == self.last_index()
+        {
+            self.quiesce = Some(Quiescence::of(self, mark.basis, mark.is_partial));
+        } else {
+            self.quiesce = None;
+        }
+    }
+
+    /// Records that the sender of a heartbeat response has quiesced too.
+    fn record_confirmation(&mut self, mark: &QuiescenceMark) {
+        let Some(position) = self.conf().members().position(|id| id == mark.from) else { return };
+
+        // A delayed response may confirm an earlier quiescence, at another log end.
+        if let Some(state) = &mut self.quiesce
+            && state.end == mark.commit
+        {
+            state.confirmed |= 1u64.unbounded_shl(position as u32);
         }
     }
 }
