@@ -5,7 +5,7 @@ use flumen_model::{Offset, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// A job's entries in two trees, which are about half full.
+/// The memory of a job's entries in two trees, which are about half full.
 const JOB_BYTES: usize = 112;
 
 /// The jobs by phase.
@@ -14,6 +14,7 @@ struct Phases {
     /// The due times and retry times.
     timers: BTreeSet<(UnixMillis, Offset)>,
     ready: BTreeSet<Offset>,
+    /// The number of jobs in each [`Phase`].
     counts: [usize; 5],
 }
 
@@ -53,22 +54,33 @@ impl ActiveJobs {
 
     /// Removes the first job in a range.
     pub(super) fn pop(&mut self, range: Range<Offset>) -> Option<(Offset, Job)> {
-        self.jobs
-            .extract_if(range, |_, _| true)
-            .next()
-            .inspect(|(offset, job)| self.phases.leave(*offset, job))
+        let (offset, job) = self.jobs.extract_if(range, |_, _| true).next()?;
+        self.phases.leave(offset, &job);
+        Some((offset, job))
     }
 
     /// Changes the jobs in a range, and returns whether each of its offsets has one.
     pub(super) fn change(&mut self, range: Range<Offset>, change: impl Fn(&mut Job)) -> bool {
-        let mut others = range.end.0 - range.start.0;
+        let mut without_job = range.end.0 - range.start.0;
         for (offset, job) in self.jobs.range_mut(range) {
             self.phases.leave(*offset, job);
             change(job);
             self.phases.enter(*offset, job);
-            others -= 1;
+            without_job -= 1;
         }
-        others == 0
+        without_job == 0
+    }
+
+    /// Checks that the summaries by phase match the jobs.
+    #[inline]
+    pub(super) fn assert_invariants(&self) {
+        debug_assert_eq!(self.phases.counts.iter().sum::<usize>(), self.jobs.len(), "each job has one phase");
+        debug_assert_eq!(self.phases.ready.len(), self.count(Phase::Ready), "workers find each ready job");
+        debug_assert_eq!(
+            self.phases.timers.len(),
+            self.count(Phase::Scheduled) + self.count(Phase::Retrying),
+            "each job that waits for a time has one timer"
+        );
     }
 
     pub(super) fn jobs(&self) -> &BTreeMap<Offset, Job> {

@@ -6,6 +6,7 @@ use super::{JobIndex, Phase};
 impl JobIndex {
     #[inline]
     pub(super) fn assert_invariants(&self) {
+        self.active.assert_invariants();
         debug_assert!(self.indexed_to <= self.counted_to, "the count is never behind the index");
         debug_assert!(
             self.active().keys().next_back().is_none_or(|last| *last < self.indexed_to),

@@ -9,20 +9,21 @@ use std::num::NonZeroU64;
 const BUCKETS: usize = if cfg!(test) { 2 } else { 256 };
 /// A bucket grows and shrinks by this many entries, because doubling would waste a third of the memory.
 const GROWTH: usize = 32;
-/// An entry and its share of the unused capacity.
+/// The memory of an entry, with its share of the unused capacity.
 const ENTRY_BYTES: usize = 7;
 
 #[derive(Clone, Debug, Default)]
 struct Bucket {
     fingerprints: Vec<u16>,
-    /// The distances of their offsets from the table's base, in ascending order.
+    /// The distances of the jobs' offsets from the table's base, in ascending order.
     distances: Vec<u32>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LoneKeys {
+    /// The offset of the first job that was added since the table was empty.
     base: Offset,
-    /// An empty table has none.
+    /// [`BUCKETS`] buckets, or none while the table is empty.
     buckets: Vec<Bucket>,
     len: usize,
 }
@@ -39,10 +40,12 @@ impl LoneKeys {
             self.base = offset;
             self.buckets.resize_with(BUCKETS, Bucket::default);
         }
+
         let Some(distance) = self.distance_of(offset) else { return false };
         let (number, fingerprint) = locate(key);
         let bucket = &mut self.buckets[number];
-        debug_assert!(bucket.distances.last() < Some(&distance));
+        debug_assert!(bucket.distances.last() < Some(&distance), "jobs are added in offset order");
+
         if bucket.distances.len() == bucket.distances.capacity() {
             bucket.fingerprints.reserve_exact(GROWTH);
             bucket.distances.reserve_exact(GROWTH);
@@ -60,10 +63,12 @@ impl LoneKeys {
         let at = bucket.distances.binary_search(&distance).expect("the job is in the table");
         bucket.fingerprints.remove(at);
         bucket.distances.remove(at);
+
         if bucket.distances.capacity() >= bucket.distances.len() + 2 * GROWTH {
             bucket.fingerprints.shrink_to_fit();
             bucket.distances.shrink_to_fit();
         }
+
         self.len -= 1;
         if self.len == 0 {
             *self = LoneKeys::default();
@@ -73,13 +78,22 @@ impl LoneKeys {
     /// The job with a key. `has_key` checks a candidate.
     pub(super) fn find(&self, key: NonZeroU64, has_key: impl Fn(Offset) -> bool) -> Option<Offset> {
         let (number, fingerprint) = locate(key);
+        let bucket = self.buckets.get(number)?;
+
         // `contains` uses vector instructions, and most lookups end there.
-        let bucket = self.buckets.get(number).filter(|bucket| bucket.fingerprints.contains(&fingerprint))?;
-        let entries = bucket.fingerprints.iter().zip(&bucket.distances);
-        entries
-            .filter(|(other, _)| **other == fingerprint)
-            .map(|(_, distance)| self.base.plus(u64::from(*distance)))
-            .find(|offset| has_key(*offset))
+        if !bucket.fingerprints.contains(&fingerprint) {
+            return None;
+        }
+
+        for (other, distance) in bucket.fingerprints.iter().zip(&bucket.distances) {
+            if *other == fingerprint {
+                let offset = self.base.plus(u64::from(*distance));
+                if has_key(offset) {
+                    return Some(offset);
+                }
+            }
+        }
+        None
     }
 
     fn distance_of(&self, offset: Offset) -> Option<u32> {

@@ -12,10 +12,13 @@ pub(in crate::shares) type Candidate = (Offset, UnixMillis);
 pub(super) fn candidates(jobs: impl Iterator<Item = Candidate>) -> Vec<Candidate> {
     let mut selected: Vec<Candidate> = Vec::new();
     for (offset, due) in jobs {
+        // This job waits from its timestamp, so no later job has waited longer.
         if due == UnixMillis(0) {
             selected.push((offset, due));
             break;
         }
+
+        // The first job always stays. A job that was due earlier replaces the second candidate.
         if selected.last().is_none_or(|(_, earliest)| due < *earliest) {
             selected.truncate(1);
             selected.push((offset, due));

@@ -95,7 +95,7 @@ fn jobs_that_become_due_together_stay_packed_until_workers_need_them() {
     index.add(jobs, Offset(10_000));
     let bytes = index.bytes();
     (0..100).for_each(|_| index.advance(UnixMillis(5)));
-    assert_eq!((index.count(Phase::Ready), index.ready().len()), (10_000, READY_WANTED.0));
+    assert_eq!((index.count(Phase::Ready), index.ready().len()), (10_000, READY_WANTED_WITH_SPARE));
     assert!(index.bytes() < bytes * 11 / 10);
 }
 

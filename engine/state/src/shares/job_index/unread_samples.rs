@@ -7,6 +7,7 @@ use flumen_model::{Offset, UnixMillis};
 use std::collections::VecDeque;
 use std::ops::Range;
 
+/// The number of consecutive offsets that share two samples.
 const SPAN_OFFSETS: u64 = 1_024;
 
 /// Bounds on some jobs.
@@ -31,6 +32,8 @@ impl JobBounds {
         self.end = self.end.max(job.offset.plus(1));
     }
 
+    /// The bounds after a range of jobs is removed; `None` if no job remains. A range in the middle changes
+    /// nothing.
     fn without(mut self, range: &Range<Offset>) -> Option<JobBounds> {
         if range.contains(&self.earliest.offset) {
             self.earliest.offset = range.end;
@@ -52,6 +55,8 @@ impl Sample {
     fn offer(&mut self, job: JobInfo) {
         let earliest = self.oldest.or(self.others.map(|others| others.earliest));
         let is_oldest = earliest.is_none_or(|earliest| job.due < earliest.due);
+
+        // The job that is not the oldest, the new one or the previous oldest, only widens the bounds.
         let other = if is_oldest { self.oldest.replace(job) } else { Some(job) };
         if let Some(other) = other {
             self.others.get_or_insert(JobBounds::of(other)).include(other);
@@ -90,16 +95,18 @@ impl Span {
 pub(super) struct UnreadSamples(VecDeque<Span>);
 
 impl UnreadSamples {
-    /// Jobs must come in offset order.
+    /// Adds a job to the samples of its span. Jobs must come in offset order.
     pub(super) fn offer(&mut self, job: JobInfo) {
         let number = job.offset.0 / SPAN_OFFSETS;
         if self.0.back().is_none_or(|span| span.number != number) {
             self.0.push_back(Span { number, ..Span::default() });
         }
+
         let span = self.0.back_mut().expect("the job's span is the last one");
-        match job.due {
-            UnixMillis(0) => span.without_due_time.offer(job),
-            _ => span.with_due_time.offer(job),
+        if job.due == UnixMillis(0) {
+            span.without_due_time.offer(job);
+        } else {
+            span.with_due_time.offer(job);
         }
     }
 
@@ -109,6 +116,7 @@ impl UnreadSamples {
             span.without_due_time.remove(range);
             span.with_due_time.remove(range);
         }
+
         while self.0.front().is_some_and(Span::is_empty) {
             self.0.pop_front();
         }
