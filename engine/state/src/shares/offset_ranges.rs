@@ -18,25 +18,53 @@ pub struct OffsetRanges {
     recent: Vec<Range<Offset>>,
 }
 
-fn unpack(mut at: Offset, bytes: &[u8]) -> impl Iterator<Item = Range<Offset>> {
+/// Decodes the ranges of a chunk that starts at `first`.
+fn unpack(first: Offset, bytes: &[u8]) -> impl Iterator<Item = Range<Offset>> {
     let mut reader = Reader::new(bytes);
-    let mut bound = move || {
-        at.0 =
-            at.0.wrapping_add((!reader.is_empty()).then(|| reader.long())?.expect("a chunk is valid") as u64);
-        Some(at)
-    };
-    std::iter::from_fn(move || Some(bound()?..bound()?))
+    let mut previous_end = first;
+    std::iter::from_fn(move || {
+        if reader.is_empty() {
+            return None;
+        }
+
+        let start = read_bound(&mut reader, previous_end);
+        let end = read_bound(&mut reader, start);
+        previous_end = end;
+        Some(start..end)
+    })
 }
 
+/// Reads a bound as its distance from the previous one.
+#[inline]
+fn read_bound(reader: &mut Reader<'_>, previous: Offset) -> Offset {
+    let distance = reader.long().expect("a chunk is valid");
+    Offset(previous.0.wrapping_add(distance as u64))
+}
+
+/// Writes a bound as its distance from the previous one.
+#[inline]
+fn put_bound(bytes: &mut Vec<u8>, bound: Offset, previous: Offset) {
+    put_varint(bytes, bound.0.wrapping_sub(previous.0) as i64);
+}
+
+/// Adds sorted ranges as the fewest chunks that can hold them, with about the same number in each.
 fn pack(chunks: &mut BTreeMap<Offset, Box<[u8]>>, ranges: &[Range<Offset>]) {
-    let size = ranges.len().div_ceil(ranges.len().div_ceil(CHUNK_RANGES).max(1));
-    let mut bytes = Vec::with_capacity(8 * size);
-    for some in ranges.chunks(size.max(1)) {
-        let mut at = some[0].start;
-        for bound in some.iter().flat_map(|range| [range.start, range.end]) {
-            put_varint(&mut bytes, bound.0.wrapping_sub(std::mem::replace(&mut at, bound).0) as i64);
+    if ranges.is_empty() {
+        return;
+    }
+    let chunk_count = ranges.len().div_ceil(CHUNK_RANGES);
+    let ranges_per_chunk = ranges.len().div_ceil(chunk_count);
+
+    let mut bytes = Vec::with_capacity(8 * ranges_per_chunk);
+    for chunk in ranges.chunks(ranges_per_chunk) {
+        let first = chunk[0].start;
+        let mut previous_end = first;
+        for range in chunk {
+            put_bound(&mut bytes, range.start, previous_end);
+            put_bound(&mut bytes, range.end, range.start);
+            previous_end = range.end;
         }
-        chunks.insert(some[0].start, bytes[..].into());
+        chunks.insert(first, bytes[..].into());
         bytes.clear();
     }
 }
@@ -45,10 +73,14 @@ fn pack(chunks: &mut BTreeMap<Offset, Box<[u8]>>, ranges: &[Range<Offset>]) {
 fn change(ranges: &mut Vec<Range<Offset>>, range: Range<Offset>, is_member: bool) {
     let first = ranges.partition_point(|known| known.end < range.start);
     let end = ranges.partition_point(|known| known.start <= range.end);
-    let hull = match first < end {
-        true => ranges[first].start.min(range.start)..ranges[end - 1].end.max(range.end),
-        false => range.clone(),
+
+    // The hull covers `range` and the known ranges that overlap or touch it.
+    let hull = if first < end {
+        ranges[first].start.min(range.start)..ranges[end - 1].end.max(range.end)
+    } else {
+        range.clone()
     };
+
     if is_member {
         ranges.splice(first..end, [hull]);
     } else {
