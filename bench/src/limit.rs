@@ -9,9 +9,9 @@ use crate::measure::{Claim, RoundStats, Sense, Series};
 pub enum Base {
     /// None: the threshold is absolute.
     One,
-    /// The same metric of another part in the same round.
+    /// The target's metric, measured for another part in the same round.
     Part(&'static str),
-    /// The same metric of the same part on the other backend.
+    /// The target's metric, measured for its own part on the other backend.
     OtherBackend,
     /// Like `Part`, divided by the write amplification of the judged part.
     PartByAmplification(&'static str),

@@ -75,7 +75,7 @@ pub struct Load {
 pub struct ReadCount {
     /// The number of records.
     pub records: u64,
-    /// Their payload bytes.
+    /// The payload bytes of the records.
     pub bytes: u64,
 }
 

@@ -100,7 +100,7 @@ pub struct Latencies {
     /// Until the batch has its offset.
     #[serde(with = "histogram")]
     pub queueing: LatencyHistogram,
-    /// Until it is durable on the leader.
+    /// From the assignment of the batch's offset until it is durable on the leader.
     #[serde(with = "histogram")]
     pub disk: LatencyHistogram,
     /// The remaining wait for a quorum.
@@ -167,9 +167,9 @@ pub struct TopicActivity {
     pub partitions: usize,
     /// The partitions that are served here.
     pub available: usize,
-    /// Their statuses. Release 0.1.1 reports none.
+    /// The statuses of the topic's partitions here. Release 0.1.1 reports none.
     pub statuses: StatusCounts,
-    /// Their size.
+    /// The size of the topic's partitions here.
     pub bytes: u64,
     /// The offsets from their log starts to their high watermarks.
     pub records: u64,

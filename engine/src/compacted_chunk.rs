@@ -15,7 +15,8 @@ use flumen_model::{Code, Error, Offset, Result};
 pub struct CompactedChunk {
     /// The records.
     pub records: Records,
-    /// Their cleaned offset: the newest record of each key here is in this chunk, or at or after this offset.
+    /// The cleaned offset of the records: the newest record of each key here is in this chunk, or at or after
+    /// this offset.
     pub cleaned: Offset,
     /// The source's tombstone horizon, below which the chunk may lack tombstones.
     pub horizon: Offset,

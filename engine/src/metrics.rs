@@ -34,9 +34,9 @@ pub fn is_lag_complete(unread: Range<Offset>, gaps: Option<&OffsetGaps>) -> bool
 pub enum Stage {
     /// From the read that completed the request until its offsets were assigned.
     Accept,
-    /// Until its `acks` setting was met.
+    /// From the assignment of the offsets until the request's `acks` setting was met.
     Commit,
-    /// Until the kernel accepted the response.
+    /// From the moment that `acks` was met until the kernel accepted the response.
     Respond,
 }
 

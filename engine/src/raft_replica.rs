@@ -51,7 +51,7 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     fn cached_after(&self) -> Index;
     /// The serialized state machine, for a checkpoint or a snapshot.
     fn machine_snapshot(&self) -> Bytes;
-    /// The same bytes in pieces, if the state is too large to serialize without yielding.
+    /// The serialized state machine in pieces, if the state is too large to serialize without yielding.
     fn snapshot_in_pieces(&self) -> Option<Pieces> {
         None
     }

@@ -504,7 +504,7 @@ impl<B: IoBackend> Shard<B> {
         self.producer_budget.evictions()
     }
 
-    /// The last of those evictions, while its producer may still retry.
+    /// The last eviction of a producer that might still have retried, for as long as it may retry.
     pub fn recent_eviction(&self) -> Option<EarlyEviction> {
         self.producer_budget.recent_eviction(self.backend.now())
     }

@@ -19,7 +19,8 @@ pub enum StallStage {
     Checkpoint,
     /// The durable write on this node.
     Disk,
-    /// The same, while the shard also created, allocated, fsynced or deleted segment files.
+    /// The durable write on this node, while the shard also created, allocated, fsynced or deleted segment
+    /// files.
     Filesystem,
     /// Other replicas, after the batch was durable here.
     Followers,
@@ -76,9 +77,9 @@ impl Stall {
 /// The stalls of a shard since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StallCounts {
-    /// Their number, by their longest stage.
+    /// The number of stalls, by their longest stage.
     pub stalls: [u64; StallStage::ALL.len()],
-    /// Their total time in each stage.
+    /// The stalls' total time in each stage.
     pub times: StageTimes,
 }
 

@@ -43,8 +43,8 @@ pub trait StateMachine {
     where
         Self: Sized;
 
-    /// The same bytes for a large state, produced in pieces while commands continue; `None` for a small
-    /// state.
+    /// The bytes of [`StateMachine::snapshot`] for a large state, produced in pieces while commands continue;
+    /// `None` for a small state.
     fn snapshot_in_pieces(&self) -> Option<Pieces> {
         None
     }

@@ -107,7 +107,7 @@ impl<B: IoBackend> Context<B> {
             .ok_or_else(missing)
     }
 
-    /// The same, with the keys of a partition.
+    /// A client of the cluster's store, and the keys of a partition.
     fn client_for(&self, partition: &Partition<B>) -> Result<(StoreClient<B>, keys::PartitionKeys)> {
         let client = self.client()?;
         let view = self.shard.view();

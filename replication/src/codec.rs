@@ -103,7 +103,7 @@ impl Message {
         self.0.entries.iter().map(|entry| &entry.data)
     }
 
-    /// The same, each with the kind of its entry.
+    /// The payloads of its entries, in order, each with the kind of its entry.
     pub fn typed_payloads(&self) -> impl Iterator<Item = (EntryKind, &Bytes)> {
         self.0.entries.iter().map(|entry| (kind_of(entry), &entry.data))
     }

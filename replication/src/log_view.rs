@@ -194,7 +194,7 @@ impl LogView {
         self.detach_marks = (old.min(self.last), self.last);
     }
 
-    /// The same for all payloads, before the ticks stop.
+    /// Copies all payloads in memory before the ticks stop, so that none pins a receive buffer.
     pub(crate) fn detach_all(&mut self) {
         self.detach_marks.1 = self.last;
         self.detach_old();

@@ -123,7 +123,7 @@ impl Message {
         self.quiescence() == Some(Liveness::NodeHeartbeats)
     }
 
-    /// Whether that mark leaves a member out.
+    /// Whether the quiescence that the message announces leaves a member out.
     pub(crate) fn is_partial_quiescence(&self) -> bool {
         self.0.reject_hint & WITHOUT_MEMBER != 0
     }

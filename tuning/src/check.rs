@@ -61,9 +61,9 @@ impl LiveFacts {
 /// The free space that a node needs on each of its drives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpaceNeeds {
-    /// With less, it rejects records.
+    /// With less free space, the node rejects records.
     pub least: u64,
-    /// With less, it warns.
+    /// With less free space, the node warns.
     pub wanted: u64,
 }
 

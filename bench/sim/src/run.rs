@@ -261,7 +261,7 @@ impl SeedRun {
         }
     }
 
-    /// Also corrupts the index entry with the checksum of a corrupt segment chunk (FORMAT-segments.md).
+    /// Corrupts the index entry with the checksum of a corrupt segment chunk (FORMAT-segments.md).
     fn corrupt_index_entry(&mut self, index: &Path, position: u64) {
         let entry = (1 << 12) + (position >> 16) * 64;
         let place = entry + self.rng.below(64);

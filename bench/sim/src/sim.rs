@@ -24,7 +24,7 @@ pub struct Sim {
     over: bool,
     /// The node is to be killed shortly after a request of the operator.
     pub killed_during_request: bool,
-    /// That kill has been scheduled.
+    /// The kill that follows a request of the operator has been scheduled.
     pub kill_scheduled: bool,
 }
 

@@ -62,7 +62,7 @@ impl Disk {
         }
     }
 
-    /// The same with four in flight: the upper bound for the device.
+    /// Durable writes of the largest journal write, four in flight: the upper bound for the device.
     pub fn deep_writes(testbed: &Arc<Testbed>) -> Disk {
         let about = "pwrite of 1 MiB, O_DIRECT and O_DSYNC, written blocks; four at a time";
         Disk {

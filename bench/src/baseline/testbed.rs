@@ -23,7 +23,7 @@ pub struct FileSizes {
 impl FileSizes {
     /// For measurements: larger than a disk's internal mapping cache.
     pub const FULL: FileSizes = FileSizes { small: 64 << 20, large: 256 << 20 };
-    /// For tests of the parts themselves.
+    /// The file sizes for tests of the benchmark's own parts.
     pub const TINY: FileSizes = FileSizes { small: 1 << 20, large: 8 << 20 };
 }
 

@@ -15,7 +15,7 @@ const TIMES_APART_MS: u32 = 100;
 pub(super) enum Reader {
     /// A Kafka consumer that reads from the first record while the load runs.
     Tail,
-    /// The same with a native subscriber.
+    /// A native subscriber that reads from the first record while the load runs.
     Subscriber,
     /// A Kafka consumer that reads everything after the load has ended.
     Fresh,

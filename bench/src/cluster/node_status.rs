@@ -17,7 +17,7 @@ pub(super) struct NodeStatus {
     pub(super) is_full: bool,
     /// It lacks records that other nodes have.
     pub(super) is_behind: bool,
-    /// It is backfilling them from the other nodes' segments.
+    /// The node is backfilling records from the other nodes' segments.
     pub(super) is_catching_up: bool,
     /// One of its replicas is outside the ISR, or knows no leader.
     pub(super) is_out_of_sync: bool,

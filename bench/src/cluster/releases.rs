@@ -36,7 +36,8 @@ pub(super) fn program(file: &Path) -> Result<PathBuf> {
         .map_err(|error| failed(format!("failed to find the binary {}", file.display()), error))
 }
 
-/// The same command with another binary. The arguments must be ones that every release with clusters accepts.
+/// A copy of `command` with another binary. The arguments must be ones that every release with clusters
+/// accepts.
 pub(super) fn with_program(program: &Path, command: &Command) -> Command {
     let mut other = Command::new(program);
     other.args(command.get_args());

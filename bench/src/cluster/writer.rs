@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The same limit as Kafka's idempotent producers.
+/// The most requests in flight, as for Kafka's idempotent producers.
 const IN_FLIGHT_MAX: usize = 5;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The delay after a failure.

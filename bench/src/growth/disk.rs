@@ -14,7 +14,7 @@ use std::time::Instant;
 /// Number of files that are written, and then read, concurrently.
 const LANES: u64 = 4;
 const WRITE_BYTES: usize = 1 << 20;
-/// The same size as a node's catch-up reads.
+/// The size of a read, which is that of a node's catch-up reads.
 const READ_BYTES: usize = 128 * 1024;
 
 /// How long the disk took.

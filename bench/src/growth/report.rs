@@ -32,7 +32,7 @@ struct Curve {
     tenfold_time: RoundStats,
     tenfold_cpu: RoundStats,
     tenfold_memory: RoundStats,
-    /// The same ratio for the disk baseline, for steps whose size is in bytes.
+    /// The disk baseline's ratio of the largest size to a tenth of it, for steps whose size is in bytes.
     tenfold_disk: Option<RoundStats>,
     holds: bool,
 }
@@ -189,7 +189,7 @@ impl Report {
         serde_json::to_string_pretty(self).expect("a report is plain data")
     }
 
-    /// For a terminal.
+    /// The report as text for a terminal.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         for curve in &self.curves {

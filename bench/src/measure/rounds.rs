@@ -66,7 +66,7 @@ pub struct Sample {
     pub records: u64,
     /// Completed payload bytes.
     pub bytes: u64,
-    /// The time they took.
+    /// The time that the completed requests took.
     pub elapsed: Duration,
     /// Completed records per time slice, if the part tracks them.
     pub timeline: Vec<u64>,

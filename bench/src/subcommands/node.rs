@@ -29,7 +29,7 @@ pub const SINGLE: Load = Load {
     clients: Clients::One,
 };
 
-/// The same for an open-loop load.
+/// One record per request to one partition, as an open-loop load.
 pub const OPEN: Load = Load { in_flight: OPEN_IN_FLIGHT, ..SINGLE };
 
 /// Batches that wrap a new node's journal once before measuring, because new files behave differently from

@@ -157,11 +157,11 @@ pub struct RollLimits {
 pub struct LogStats {
     /// Bytes written to segments.
     pub segment_flush_bytes: u64,
-    /// The part of those bytes that bypassed the journal.
+    /// The bytes written to segments that bypassed the journal.
     pub bypass_bytes: u64,
     /// Writes that had record batches.
     pub record_writes: u64,
-    /// The size of those batches.
+    /// The size of the record batches in the journal's writes.
     pub record_bytes: u64,
     /// Checkpoints written.
     pub checkpoints: u64,
@@ -189,9 +189,11 @@ pub struct ShardLog<B: IoBackend> {
     cache_order: RefCell<EvictionOrder<RaftGroupLog<B>>>,
     cached_bytes: Cell<usize>,
     cache_size: CacheSize,
-    /// These wake the segment flusher, the checkpointer, and tasks that wait for journal capacity.
+    /// Wakes the segment flusher.
     flush_wake: Notify,
+    /// Wakes the checkpointer.
     checkpoint_wake: Notify,
+    /// Wakes the tasks that wait for journal capacity.
     capacity_freed: Notify,
     journal_full: Rc<BusyPeriods>,
     pub(crate) budget: Rc<ReadBudget>,

@@ -16,7 +16,7 @@ const SMALL_BYTES: u64 = 1 << 20;
 pub(crate) struct FinishedJobs {
     /// The log start offset has reached this offset, or is about to.
     pub(crate) start: Offset,
-    /// Those that may be removed after it.
+    /// The finished jobs after `start` that may be removed.
     pub(crate) removable: OffsetRanges,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct QueueSpace {
     /// By base offset and generation, the offsets that a rewrite has left in a segment. After a restart, such
     /// a segment looks almost finished, and is rewritten once more.
     rewritten: BTreeMap<(Offset, u64), u64>,
-    /// Until then, only rewrites that free much are due.
+    /// Until this time, only rewrites that free much are due.
     pub(crate) thorough_at: Mono,
 }
 

@@ -128,11 +128,11 @@ impl CompactionHoldReason {
 pub struct CompactionMetrics {
     /// The replicas of compacted topics.
     pub partitions: usize,
-    /// Those that have yet to carry out an order.
+    /// The replicas that have yet to carry out a compaction order.
     pub pending: usize,
-    /// Their bytes that no pass has covered.
+    /// The replicas' bytes that no pass has covered.
     pub dirty_bytes: u64,
-    /// The longest time for which one of them has been pending.
+    /// The longest time for which a replica has been pending.
     pub pending_for: Duration,
     /// The replicas that are held, by reason.
     pub held: BTreeMap<CompactionHoldReason, usize>,

@@ -50,7 +50,7 @@ impl RefusedClients {
         all.truncate(CLIENTS_MAX);
     }
 
-    /// Those of the last hour.
+    /// The clients that were refused in the last hour.
     pub fn recent(&self, now: Mono) -> Vec<RefusedClient> {
         self.0.borrow().iter().filter(|client| now.since(client.time) < KEPT_FOR).cloned().collect()
     }

@@ -12,7 +12,7 @@ pub(crate) struct WriteRate {
     bytes: Cell<u64>,
     /// The length of the window that `bytes` covers.
     ms: Cell<u64>,
-    /// The end of that window.
+    /// The end of the window that `bytes` covers.
     sampled_at: Cell<Option<Mono>>,
 }
 

@@ -15,7 +15,7 @@ const STORED_QUARTERS_MAX: u64 = 7;
 pub(super) struct Measurements {
     /// Where the log start was in the segments.
     deleted: Cell<DeletedPrefix>,
-    /// With the bytes that had been appended until then.
+    /// The size of the unfinished jobs, and the bytes that had been appended when it was measured.
     unfinished: Cell<(UnfinishedBytes, u64)>,
     /// The end and the size of the last batch, if its last job is finished. The cleaner cannot remove that
     /// job.

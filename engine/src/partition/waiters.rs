@@ -15,7 +15,7 @@ pub(super) enum Requirement {
     Commit,
     /// The commit, and the disks of `min.insync.replicas`.
     InSync,
-    /// The same, or memory if the topic allows that.
+    /// The commit and the disks of `min.insync.replicas`, or memory if the topic allows that.
     InSyncOrMemory,
 }
 
@@ -54,7 +54,7 @@ impl Waiter {
 /// All waiting appends of one partition.
 #[derive(Default)]
 pub(super) struct Waiters {
-    /// In log order.
+    /// The waiting appends, in log order.
     appends: RefCell<VecDeque<Waiter>>,
     /// Duplicates whose original is still uncommitted; rare.
     duplicates: RefCell<Vec<Waiter>>,

@@ -167,8 +167,8 @@ impl<B: IoBackend> Shard<B> {
         self.wake_at(replica, replica.driver().borrow_mut().as_mut(), self.now_ticks());
     }
 
-    /// The same, for a caller that has the driver. A pause that is not counted yet also counts against the
-    /// lease.
+    /// Resumes the timer of a quiesced Raft group, for a caller that has the driver. A pause that is not
+    /// counted yet also counts against the lease.
     pub(super) fn wake_at(&self, replica: &dyn RaftReplica<B>, driver: Option<&mut Driver>, now_ticks: u64) {
         replica.quiesced().set(false);
         let Some(mut timer) = self.clock.quiesced.borrow_mut().remove(&replica.log().raft_group()) else {

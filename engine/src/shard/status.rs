@@ -23,7 +23,7 @@ pub(super) const SCAN_PARTITIONS: usize = 128;
 pub struct ShardStatus {
     /// Partitions that are led here.
     pub leads: usize,
-    /// Those of them that are available: the leader has all records and a majority responds.
+    /// The partitions led here that are available: the leader has all records and a majority responds.
     pub available: usize,
     /// Partitions with a replica here that have no leader, or are led here by a replica that cannot serve
     /// before its backfill ends.
@@ -56,10 +56,10 @@ pub struct ShardStatus {
 /// The lagging replicas of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaLag {
-    /// Their number.
+    /// The number of lagging replicas.
     pub replicas: usize,
-    /// How many of them are out of sync: unresponsive, lagging by over an election timeout, copying records,
-    /// or on a full or slow disk.
+    /// The lagging replicas that are out of sync: unresponsive, lagging by over an election timeout, copying
+    /// records, or on a full or slow disk.
     pub out_of_sync: usize,
     /// The largest lag, in entries.
     pub entries_max: u64,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use flumen_model::batch::{BatchView, Compression};
 use flumen_model::node::codec::{Reader, SlicedCrc, describe_remaining, set_crc};
 
-/// These bound the time of one copy.
+/// The most records in one copy. With [`BYTES_MAX`], it bounds the copy's time.
 const RECORDS_MAX: u32 = 16_384;
 const BYTES_MAX: usize = 256 << 10;
 

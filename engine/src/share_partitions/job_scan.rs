@@ -26,7 +26,7 @@ pub struct JobQuery {
     pub from: Offset,
     /// The offset after the last.
     pub end: Offset,
-    /// Their key.
+    /// The key of the selected jobs.
     pub key: Option<Vec<u8>>,
     /// Whether ready jobs are selected too.
     pub includes_ready: bool,
@@ -39,7 +39,7 @@ pub struct JobQuery {
 pub struct JobRow {
     /// Its offset.
     pub offset: Offset,
-    /// Its state.
+    /// The job's state.
     pub state: JobState,
     /// Its deliveries so far.
     pub deliveries: u8,
@@ -52,7 +52,7 @@ pub struct JobRow {
 /// The first of the selected jobs.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct JobPage {
-    /// In offset order.
+    /// The jobs, in offset order.
     pub jobs: Vec<JobRow>,
     /// Where to continue; `None` at the end.
     pub next: Option<Offset>,

@@ -20,13 +20,13 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A range of records that must be written to the dead-letter topic.
 pub struct DeadLetterRange<B: IoBackend> {
-    /// Their partition.
+    /// The partition that has the records.
     pub partition: Rc<Partition<B>>,
-    /// The share group that rejected them or exceeded their delivery limit.
+    /// The share group that rejected the records or exceeded their delivery limit.
     pub share: Box<str>,
     /// The records.
     pub range: Range<Offset>,
-    /// Their delivery count.
+    /// The delivery count of the records.
     pub deliveries: u8,
     /// Why they are dead-lettered.
     pub reason: DeadLetterReason,

@@ -26,9 +26,9 @@ pub(super) struct QueueDepths {
 
 /// The unfinished jobs of a queue's partition.
 pub struct Backlog {
-    /// Those that are due.
+    /// The jobs that are due.
     pub counts: Counts,
-    /// Those that wait for their key or their due time.
+    /// The jobs that wait for their key or their due time.
     pub held: HeldJobs,
     /// The first job that is not held, and the later of its timestamp and its due time. It may need a disk
     /// read.

@@ -18,7 +18,7 @@ pub enum Operation {
     SetAcceptingLoss(String),
     /// Starts or continues a task. The result has a [`PartitionResult`] for each partition.
     Run {
-        /// The same in each request for one run.
+        /// Identifies the run. Each of its requests has this number.
         number: u64,
         /// The task.
         task: Task,
@@ -55,7 +55,7 @@ pub enum Task {
 pub struct TaskResult {
     /// The objects that were in order.
     pub intact: u64,
-    /// Those that were missing or corrupt.
+    /// The objects that were missing or corrupt.
     pub bad: u64,
     /// The first ranges of offsets that are in neither tier, each without its end.
     pub lost: Vec<(u64, u64)>,
@@ -101,7 +101,7 @@ pub struct TierTotals {
     pub remote_bytes: u64,
     /// The bytes that are not uploaded.
     pub upload_lag_bytes: u64,
-    /// How long the oldest of them have waited.
+    /// How long the oldest bytes that are not uploaded have waited.
     pub upload_lag_ms: u64,
     /// The partitions whose last upload or deletion has failed.
     pub partitions_failing_uploads: u64,

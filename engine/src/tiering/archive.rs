@@ -43,7 +43,7 @@ pub(super) struct ArchivedTopic {
 
 /// A partition's objects.
 pub(super) struct ArchivedPartition {
-    /// They are without pages.
+    /// The manifest of the objects, without pages.
     pub(super) manifest: Manifest,
     /// The stamp of its manifest in the store, unless that is lost.
     pub(super) written: Option<Stamp>,

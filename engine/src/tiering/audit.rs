@@ -22,7 +22,7 @@ pub(super) enum Depth {
     /// Only its name and its size, which a listing has.
     Name,
     Index,
-    /// Also the blocks with the records from one offset up to another.
+    /// An object's index, and its blocks with the records from one offset up to another.
     Records(Offset, Offset),
 }
 

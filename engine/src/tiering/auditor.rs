@@ -137,7 +137,7 @@ impl<B: IoBackend> Auditor<B> {
         self.refresh(depth).await
     }
 
-    /// The same, for a caller that has the turn.
+    /// Audits the cluster's store, for a caller that already has the turn.
     pub(super) async fn refresh(&self, depth: Depth) -> Result<Rc<Findings>> {
         let context = &self.context;
         let partition = &self.partition;

@@ -62,7 +62,8 @@ impl<'a, B: IoBackend> Catalog<'a, B> {
         }
     }
 
-    /// The same in any manifest.
+    /// The first data object of a given manifest that ends after `from` and matches. A page must match if one
+    /// of its objects does.
     pub(super) fn find_in(
         &self,
         manifest: &Manifest,

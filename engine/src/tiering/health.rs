@@ -16,7 +16,7 @@ pub struct StoreHealth {
     pub requests: Vec<RequestCounts>,
     /// The partitions led here with acknowledged records that cannot be read, as `topic/partition`.
     pub unreadable: Vec<String>,
-    /// The other partitions led here with a problem.
+    /// The partitions led here with a problem other than unreadable records.
     pub failing: Vec<String>,
     /// On the controller, the deleted topics whose objects it fails to delete.
     pub failing_purges: Vec<String>,

@@ -63,13 +63,14 @@ pub(super) struct History {
 }
 
 impl History {
-    /// That of this cluster.
+    /// Reads the history of this cluster.
     pub(super) async fn read<B: IoBackend>(context: &Context<B>, client: &StoreClient<B>) -> Result<History> {
         let claims = client.list_all(&keys::claims(client.cluster), ObjectName::parse).await?;
         Ok(History { own: context.claim(), claims })
     }
 
-    /// The same, for a change of the store. It fails until the controller has reacted to a new rival.
+    /// Reads the history of this cluster for a change of the store. It fails until the controller has reacted
+    /// to a new rival.
     pub(super) async fn confirm<B: IoBackend>(
         context: &Context<B>,
         client: &StoreClient<B>,

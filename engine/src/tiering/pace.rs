@@ -9,7 +9,8 @@ use std::time::Duration;
 
 /// The bytes that a reader has taken count less and less, and not at all after this time.
 const MEMORY: Duration = Duration::from_secs(2);
-/// The read-ahead is this multiple of those bytes, so that it grows within a few round trips.
+/// The read-ahead is this multiple of the bytes that a reader has recently taken, so that it grows within a
+/// few round trips.
 const GROWTH: usize = 2;
 /// Parallel downloads on a slow link end together, and the reader then looks fast for a moment. So the
 /// read-ahead is also limited by its rate over this time.

@@ -64,7 +64,7 @@ pub(super) struct TieredReplica<B: IoBackend> {
     backlog: RefCell<Backlog>,
     /// The end of the uploaded records, and its place in the segments.
     uploaded: Cell<(Offset, DeletedPrefix)>,
-    /// The bytes after that.
+    /// The bytes after the end of the uploaded records.
     pending_bytes: Cell<u64>,
     /// An operator waits for the upload of the records before this offset.
     flush_to: Cell<Offset>,

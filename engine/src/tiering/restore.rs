@@ -27,9 +27,9 @@ const ATTEMPTS_MAX: u64 = 4;
 /// The topic to create for copied objects.
 #[derive(Clone)]
 pub struct RestoredTopic {
-    /// The id under which they are.
+    /// The topic id under which the copied objects are stored.
     pub id: TopicId,
-    /// The marker of their store.
+    /// The marker of the store that has the copied objects.
     pub marker: u64,
     /// The topic's settings.
     pub settings: TopicSettings,

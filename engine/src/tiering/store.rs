@@ -98,7 +98,7 @@ pub struct NodeStore {
 }
 
 impl NodeStore {
-    /// Without this, every request fails.
+    /// A node's access to a store. With the default, which has none, every request fails.
     pub fn new(store: Box<dyn ObjectStore>) -> NodeStore {
         NodeStore { store: Some(store), ..NodeStore::default() }
     }
@@ -225,7 +225,8 @@ impl<B: IoBackend> StoreClient<B> {
         self.check_blocks(key, blocks, bytes).await
     }
 
-    /// The same, by the rules of [`Self::get_intact`].
+    /// Downloads consecutive blocks with one request. `None` means that the object is missing or corrupt, and
+    /// an error that this is unknown.
     pub(super) async fn intact_blocks(&self, key: &str, blocks: &[Block]) -> Result<Option<Bytes>> {
         let range = blocks[0].range().start..blocks[blocks.len() - 1].range().end;
         self.get_intact(key, Some(range), async |bytes| self.check_blocks(key, blocks, bytes).await).await
@@ -256,7 +257,7 @@ impl<B: IoBackend> StoreClient<B> {
         Ok(self.list_all_sized(folder, parse).await?.into_iter().map(|(name, _)| name).collect())
     }
 
-    /// The same, with the objects' sizes.
+    /// All names in a folder that parse, with the objects' sizes.
     pub(super) async fn list_all_sized<T>(
         &self,
         folder: &str,

@@ -26,7 +26,7 @@ pub struct RequestCounts {
     pub operation: &'static str,
     /// The requests that have ended.
     pub requests: u64,
-    /// Those that have failed.
+    /// The requests that have failed.
     pub failures: u64,
     /// The bytes of objects that were transferred.
     pub bytes: u64,

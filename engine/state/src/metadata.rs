@@ -71,7 +71,7 @@ pub enum Outcome {
     Producers {
         /// The first id.
         first: ProducerId,
-        /// How many.
+        /// The number of ids.
         count: u32,
     },
     /// A shard's replicas are removed from a tombstone.

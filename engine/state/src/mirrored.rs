@@ -42,7 +42,7 @@ impl Fingerprint {
 pub struct SourceState {
     /// The source's leader epoch of the copied batches from `epoch_start` on; −1 if it is unknown.
     pub leader_epoch: i64,
-    /// The base offset of the first of them, which may not be copied yet.
+    /// The base offset of the first batch with `leader_epoch`, which may not be copied yet.
     pub epoch_start: Offset,
     /// An offset that the source has reached. It is stored again only if the gap of a promotion must end
     /// later.

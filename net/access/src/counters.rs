@@ -34,6 +34,6 @@ pub struct Counters {
     pub denials: Counter,
     /// Requests that put a client over its quota.
     pub throttled_requests: Counter,
-    /// The total throttle time of those requests.
+    /// The total throttle time of the requests that put a client over its quota.
     pub throttle_ms: Counter,
 }

@@ -77,7 +77,7 @@ pub struct ListenerPolicy {
 }
 
 impl ListenerPolicy {
-    /// That of the native port, and of a Kafka listener without settings.
+    /// The policy of the native port, and of a Kafka listener without settings.
     pub(crate) const AUTO: &ListenerPolicy =
         &ListenerPolicy { protocol: SecurityProtocol::Auto, methods: None };
 

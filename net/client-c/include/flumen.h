@@ -160,7 +160,7 @@ typedef struct flumen_partition {
 typedef struct flumen_assignment {
   // The partitions.
   const struct flumen_partition *partitions;
-  // Their number.
+  // The number of partitions.
   size_t count;
 } flumen_assignment;
 

@@ -54,7 +54,7 @@ pub struct flumen_partition {
 pub struct flumen_assignment {
     /// The partitions.
     pub partitions: *const flumen_partition,
-    /// Their number.
+    /// The number of partitions.
     pub count: usize,
 }
 

@@ -74,7 +74,7 @@ pub(crate) struct FetchSession {
 
 #[derive(Debug)]
 struct SessionTopic {
-    /// The same as its key in the map, which saves a second lookup for each request.
+    /// A copy of the topic's key in the map, which saves a second lookup for each request.
     name: Arc<TopicRef>,
     /// The key of each partition, by its number.
     keys: BTreeMap<i32, usize>,

@@ -24,7 +24,7 @@ pub(crate) struct Response {
 pub(crate) struct KafkaFraming {
     /// The `durable_at` of the responses that wait for the writer.
     queued: Vec<Mono>,
-    /// The same for the write in progress.
+    /// The `durable_at` of the responses in the write that is in progress.
     writing: Vec<Mono>,
 }
 

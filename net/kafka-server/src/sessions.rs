@@ -13,7 +13,7 @@ pub(crate) struct Sessions<B: IoBackend> {
     pub(crate) fetch: Cell<Option<(Box<FetchSession>, Reservation)>>,
     pub(crate) share: RefCell<ShareSessions>,
     pub(crate) share_memory: RefCell<Reservation>,
-    /// They do not migrate with the connection.
+    /// The routes of the connection's fetches, which do not migrate with it.
     pub(crate) fetch_routes: Cell<Option<Box<FetchRoutes<B>>>>,
     pub(crate) fetch_size: FetchSize,
     /// The last fetch returned only errors.

@@ -91,7 +91,8 @@ impl<B: IoBackend> RequestContext<B> {
         self.large_fetch_bytes_max(bytes_max).min(self.shard().limits().reply_bytes_per_connection_max)
     }
 
-    /// The same for a response whose memory is reserved.
+    /// The size limit of a fetch response whose memory is reserved, and for which the client has requested
+    /// `bytes_max`.
     pub(crate) fn large_fetch_bytes_max(&self, bytes_max: i32) -> usize {
         let of_quota =
             self.access.quota_rate(QuotaKind::Fetch).map(|rate| rate.div_ceil(RESPONSES_PER_SECOND));

@@ -204,8 +204,8 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Also returns the token for the client. Kerberos needs one step, so a request for another one is a
-    /// failure.
+    /// Accepts a client's token, and returns the context and the token for the client. Kerberos needs one
+    /// step, so a request for another one is a failure.
     pub(crate) fn accept(&self, token: &[u8]) -> Result<(Context, Vec<u8>), Failure> {
         let library = self.library;
         let mut context = Context { library, raw: null_mut() };
@@ -272,7 +272,7 @@ impl Context {
         Ok((display(client)?, display(service)?))
     }
 
-    /// Without confidentiality.
+    /// Wraps a message for the peer, without confidentiality.
     pub(crate) fn wrap_message(&mut self, message: &[u8]) -> Result<Vec<u8>, Failure> {
         // SAFETY: the context is established, and the library only reads the message during the call.
         self.library.call(|minor, output| unsafe {

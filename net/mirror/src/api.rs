@@ -142,7 +142,7 @@ pub struct Verification {
     pub not_compared: Vec<String>,
     /// The partitions of the whole comparison.
     pub partitions: u64,
-    /// The part of them that is done, from 0 to 1.
+    /// The fraction of the comparison's partitions that is done, from 0 to 1.
     pub done: f64,
     /// `None` after the last step.
     pub next: Option<VerifyPosition>,
@@ -158,7 +158,7 @@ pub struct Adoption {
     pub adopted: u64,
     /// The first of the entries that the source lacks, or has with another value.
     pub different: Vec<String>,
-    /// Their number.
+    /// The number of entries that the source lacks, or has with another value.
     pub different_count: u64,
 }
 
@@ -196,7 +196,7 @@ pub struct Response {
     pub warnings: Vec<String>,
     /// Why the promotion that it has checked would be refused.
     pub blockers: Vec<String>,
-    /// Those of its `warnings` that name records which a group would miss.
+    /// The `warnings` that name records which a group would miss.
     pub losses: Vec<String>,
     /// The result of `verify`.
     pub verification: Option<Verification>,
@@ -236,11 +236,11 @@ pub enum State {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Progress {
-    /// Its state.
+    /// The state of the mirror or the topic.
     pub state: State,
     /// Its partitions.
     pub partitions: u64,
-    /// Those that have stopped.
+    /// The partitions that have stopped.
     pub partitions_stopped: u64,
     /// The records here, in unpromoted partitions.
     pub records: u64,
@@ -322,17 +322,17 @@ pub enum GroupKind {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GroupState {
-    /// They cannot be copied.
+    /// The offsets cannot be copied.
     Failed,
-    /// They still move at the source.
+    /// The offsets still move at the source.
     Active,
-    /// They are beyond the copied records.
+    /// The offsets are beyond the copied records.
     Behind,
     /// Consumers in this cluster have their own.
     Local,
-    /// The source no longer has some or all of them.
+    /// The source no longer has some or all of the offsets.
     Deleted,
-    /// They are equal.
+    /// The offsets are equal.
     #[default]
     Copied,
 }
@@ -345,7 +345,7 @@ pub struct GroupStatus {
     pub name: String,
     /// Its kind.
     pub kind: GroupKind,
-    /// Its state.
+    /// The group's state.
     pub state: GroupState,
     /// Why it has failed, or what its consumers will notice after a promotion.
     pub notes: Vec<String>,
@@ -363,7 +363,7 @@ pub struct Plan {
     pub topics: Vec<PlannedTopic>,
     /// The matching groups.
     pub groups: Vec<String>,
-    /// The disk space for all replicas of those topics.
+    /// The disk space for all replicas of the matching topics.
     pub bytes_needed: u64,
     /// The free space of the cluster's drives.
     pub bytes_free: u64,
@@ -397,6 +397,6 @@ pub struct Difference {
     pub text: String,
     /// The number of topics that it concerns; 0 if it is about the whole source.
     pub topic_count: u64,
-    /// The first of them.
+    /// The first of the topics that it concerns.
     pub topics: Vec<String>,
 }

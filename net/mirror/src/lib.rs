@@ -38,7 +38,7 @@ const TICK: Duration = Duration::from_millis(100);
 
 /// The bounds of the time for which a fetch waits at the source.
 const FETCH_WAIT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(4));
-/// Within those bounds, all shards together send an idle source this many fetches a second.
+/// Within the bounds of [`FETCH_WAIT`], all shards together send an idle source this many fetches a second.
 const IDLE_FETCHES_PER_SECOND: u32 = 25;
 
 /// What the shards of a node share about mirrors.

@@ -122,7 +122,8 @@ impl<B: IoBackend> Source<B> {
         }
     }
 
-    /// It also tries the brokers that the mirror has stored, and checks the cluster id once that is known.
+    /// The source of an existing mirror. It also tries the brokers that the mirror has stored, and checks the
+    /// cluster id once that is known.
     pub(crate) fn of(context: &Context<B>, mirror: &Mirror) -> Self {
         let mut this = Source::new(context, &mirror.source);
         let stored = mirror.options.brokers.iter().flat_map(|broker| parse_address(broker));

@@ -37,7 +37,7 @@ const QUEUES_MAX: usize = 10_000;
 struct Leaders {
     /// The leader at which the request waits.
     first: (ShardAddress, Vec<RaftGroupId>),
-    /// The other leaders, for a client that does not send them requests of their own.
+    /// The leaders other than `first`, for a client that does not send them requests of their own.
     others: BTreeMap<ShardAddress, Vec<RaftGroupId>>,
     /// The first leader does not have all partitions.
     has_more: bool,

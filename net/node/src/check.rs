@@ -74,7 +74,7 @@ pub struct Report {
     pub corruption: Vec<CorruptionReport>,
     /// Bytes of intact journal writes.
     pub journal_bytes: u64,
-    /// The number of frames in those writes.
+    /// The number of frames in the journal's writes.
     pub journal_frames: u64,
     /// Writes that were torn by a crash. They were never acked and are not corruption.
     pub torn: usize,

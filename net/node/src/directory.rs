@@ -40,7 +40,7 @@ pub struct DataDirectory {
     pub superblock: Superblock,
     /// It was formatted by this start.
     pub is_new: bool,
-    /// They keep other processes out of all directories.
+    /// The locks that keep other processes out of all directories.
     pub locks: Vec<Lock>,
 }
 

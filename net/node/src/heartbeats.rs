@@ -95,7 +95,7 @@ struct Peer {
     confirmed_at: Option<Mono>,
     /// When `token` arrived.
     echoed_at: Option<Mono>,
-    /// Until then, this node returns none of its tokens.
+    /// Until this time, this node returns none of the other node's tokens.
     revoked_until: Mono,
 }
 

@@ -36,7 +36,7 @@ pub struct CoreReport {
     pub shards: Vec<ShardReport>,
     /// Consumer groups and subscriptions, on the coordinator's core only; limited to the first ones by name.
     pub groups: Vec<GroupReport>,
-    /// Their total number.
+    /// The total number of consumer groups and subscriptions.
     pub groups_count: usize,
     /// Partitions that these groups may read and that have no replica on this node, as their leaders describe
     /// them.

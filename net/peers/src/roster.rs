@@ -14,7 +14,7 @@ use uuid::Uuid;
 pub struct Identity {
     /// The cluster that it belongs to, if any.
     pub cluster: Option<Uuid>,
-    /// Its node id in that cluster.
+    /// The node id in the cluster that it belongs to.
     pub node: Option<NodeId>,
     /// The id of its data directory, to which votes and records belong.
     pub directory: Uuid,

@@ -25,7 +25,7 @@ pub struct FetchId {
     pub node: NodeId,
     /// The core that sent the fetch.
     pub core: usize,
-    /// Unique on that core.
+    /// The fetch's number, which is unique on the core that sent it.
     pub number: u64,
 }
 

@@ -18,7 +18,7 @@ pub struct CheckSource(pub MirrorSource);
 pub struct DescribeCopies {
     /// The partitions.
     pub raft_groups: Vec<RaftGroupId>,
-    /// Those that have stopped at records which the source has deleted skip them.
+    /// Whether the partitions that have stopped at records which the source has deleted skip them.
     pub accept_loss: bool,
 }
 
@@ -43,7 +43,7 @@ pub struct CopyReport {
     pub has_open_transaction: bool,
     /// Why the last fetch has failed.
     pub problem: Option<String>,
-    /// That is more than a short interruption.
+    /// The problem with the fetches is more than a short interruption.
     pub is_stopped: bool,
     /// The generation of the link that was promoted, and where its copy has ended.
     pub promoted: Option<(u64, Offset)>,

@@ -59,7 +59,7 @@ pub struct Append {
 /// The response to [`Append`]. Times are on the clock of the caller's node.
 #[derive(Debug)]
 pub struct AppendsDone {
-    /// In the order of the request.
+    /// The results, in the order of the request.
     pub results: Vec<Result<Appended>>,
     /// When the last batch was assigned its offset.
     pub accepted: Mono,

@@ -59,7 +59,7 @@ impl ReadKey {
 struct SharedRead {
     /// Each with the end of its wait.
     clients: RefCell<Slab<(Mono, Rc<Changes>)>>,
-    /// The earliest of those. One timer for it costs much less than one for each client.
+    /// The earliest end of a client's wait. One timer for it costs much less than one for each client.
     next_deadline: Cell<Option<Mono>>,
     deadline_changed: Notify,
     /// Set only if the read has found records.

@@ -22,7 +22,7 @@ pub struct DescribeTiers(pub Vec<RaftGroupId>);
 /// Starts or continues an operator's task on the leader of tiered partitions.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct RunTierTask {
-    /// The same in each request for one run.
+    /// Identifies the run. Each of its requests has this number.
     pub number: u64,
     /// The task.
     pub task: Task,

@@ -78,7 +78,7 @@ struct ShardFetch {
     id: ShardId,
     partitions: usize,
     bytes: usize,
-    /// The client is known to be behind in one of them.
+    /// The client is known to be behind in one of the shard's partitions.
     is_lagging: bool,
 }
 

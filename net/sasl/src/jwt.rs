@@ -45,7 +45,7 @@ pub struct OAuthVerifier {
 pub struct VerifiedToken {
     /// The value of the principal claim.
     pub name: String,
-    /// The same with the prefix.
+    /// The value of the principal claim, with the prefix.
     pub user: String,
     /// The values of the groups claim.
     pub groups: Vec<String>,

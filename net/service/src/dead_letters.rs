@@ -25,7 +25,7 @@ const RETRY_RECORD_AFTER: Duration = Duration::from_secs(15);
 const UNCOMPRESSED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 /// How often the writer checks whether this node has the metadata of a topic that it just created.
 const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long it waits for that metadata.
+/// How long the writer waits for the metadata of a topic that it just created.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The dead-letter topic of a queue.

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// The core is yielded after reading this many partitions, which takes about 100 µs.
 const YIELD_EVERY_PARTS: usize = 1000;
-/// The same for the bytes that it has collected.
+/// The core is yielded after a fetch has collected this many bytes.
 const YIELD_EVERY_BYTES: usize = 4 << 20;
 
 /// The results of a fetch so far, with running totals.

@@ -76,7 +76,7 @@ pub struct StoredReplica {
     pub holes: Vec<(Offset, Offset)>,
     /// The offset up to which its newest applied compaction order reaches; 0 without an order.
     pub ordered_up_to: Offset,
-    /// The horizon of that order.
+    /// The tombstone horizon of the replica's compaction order.
     pub ordered_horizon: Offset,
     /// Its own tombstone horizon.
     pub horizon: Offset,

@@ -19,7 +19,7 @@ message! {
         assignor: String,
         /// The number of its members.
         count: u32,
-        /// As many of them as fit the reply.
+        /// As many of the members as fit the reply.
         members: Vec<GroupMember>,
     }
 

@@ -14,7 +14,7 @@ message! {
     }
     /// The health of partitions.
     struct DescribeHealthReply {
-        /// Those that exist and that the client may describe, in any order.
+        /// The partitions that exist and that the client may describe, in any order.
         partitions: Vec<PartitionHealth>,
     }
     /// The health of one partition.
@@ -36,14 +36,14 @@ message! {
     }
     /// The gaps of the partitions that have a leader, and that the client may describe.
     struct DescribeGapsReply {
-        /// In any order.
+        /// The gaps of each partition, in any order.
         partitions: Vec<PartitionGaps>,
     }
     /// The gaps of one partition.
     struct PartitionGaps {
         /// The partition.
         raft_group: RaftGroupId,
-        /// In ascending order.
+        /// The gaps, in ascending order.
         gaps: Vec<OffsetGap>,
     }
     /// Requests what a `retention.bytes` would delete now. It needs [`crate::node::FEATURE_RETENTION_PREVIEW`].
@@ -72,7 +72,7 @@ message! {
     }
     /// The topics of a group's latest assignment.
     struct AssignedTopicsReply {
-        /// Those that the client may describe.
+        /// The topics that the client may describe.
         topics: Vec<TopicId>,
     }
 }

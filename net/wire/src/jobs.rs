@@ -46,7 +46,7 @@ message! {
         end: Offset,
         /// Whether only the jobs with `key` are selected.
         has_key: bool,
-        /// Their key.
+        /// The key of the selected jobs.
         key: Bytes,
         /// Whether ready jobs are selected too.
         includes_ready: bool,
@@ -58,7 +58,7 @@ message! {
 
     /// The first of the selected jobs.
     struct ScanJobsReply {
-        /// In offset order.
+        /// The jobs, in offset order.
         jobs: Vec<ListedJob>,
         /// Where to continue; `None` at the end.
         next: Option<Offset>,

@@ -53,7 +53,7 @@ message! {
         group: RaftGroupId,
         /// The node; `None` while there is no leader.
         node: Option<NodeId>,
-        /// The shard on that node.
+        /// The shard on the leader's node.
         shard: ShardId,
         /// The leader epoch; higher is newer, and 0 is unknown.
         epoch: u32,

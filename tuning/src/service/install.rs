@@ -163,7 +163,7 @@ impl Replaced<'_> {
             .any(|used| self.mounts.resolve(used).starts_with(&path))
     }
 
-    /// The text of a file with those settings commented out; `None` if it has none.
+    /// The text of a file with the replaced settings commented out; `None` if it has none.
     fn remove_from(&self, file: &UnitFile) -> Option<String> {
         let mut lines = Vec::new();
         let mut has_changed = false;

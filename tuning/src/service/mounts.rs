@@ -90,7 +90,7 @@ impl ExpectedMounts {
         self.above(directory, self.declared.iter().chain(recorded).chain(mounted)).into_iter().collect()
     }
 
-    /// Those of `points` that a directory depends on, without `/`.
+    /// The mount points among `points` that a directory depends on, without `/`.
     fn above<'a>(&self, directory: &Path, points: impl Iterator<Item = &'a PathBuf>) -> BTreeSet<PathBuf> {
         let given = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
         let resolved = self.resolve(&given);

@@ -64,7 +64,7 @@ pub(super) struct Standby {
     has_skipped: Cell<bool>,
     is_forced: Cell<bool>,
     promoted_at: Cell<Option<Mono>>,
-    /// Those of the promotion and of its dry run.
+    /// The warnings of the promotion and of its dry run.
     warnings: RefCell<Vec<String>>,
     /// What was read from the source and from the standby during the workload.
     readers: LocalQueue<(SiteReader, SiteReader)>,

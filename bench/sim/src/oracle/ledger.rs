@@ -23,7 +23,7 @@ pub struct SentRecord {
     pub id: RecordId,
     /// The producer's number.
     pub producer: u32,
-    /// That producer's guarantees.
+    /// The guarantees of the producer.
     pub kind: ProducerKind,
     /// The topic.
     pub topic: String,

@@ -70,7 +70,7 @@ impl Subscriber for Counter {
 #[derive(Default)]
 struct LogLine {
     message: String,
-    /// The other fields, in verbose mode.
+    /// The fields that are not markers, in verbose mode.
     fields: String,
     found: Vec<&'static str>,
 }

@@ -121,7 +121,7 @@ struct FileState {
     backend: GlommioBackend,
     path: PathBuf,
     plain: GlommioHandle,
-    /// The same file opened with `O_DSYNC`, if durable writes use that method.
+    /// A second handle of the file, opened with `O_DSYNC`, if durable writes use that method.
     dsync: Option<GlommioHandle>,
     access: Access,
 }

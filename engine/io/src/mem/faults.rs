@@ -198,7 +198,7 @@ pub struct CoreFaults {
 pub struct Corruption {
     /// The fault's name in [`super::FaultCounts`].
     pub fault: &'static str,
-    /// The file's path at that time.
+    /// The file's path at the time of the fault.
     pub path: std::path::PathBuf,
     /// The first affected byte.
     pub position: u64,

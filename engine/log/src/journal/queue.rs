@@ -37,7 +37,7 @@ struct Append {
 pub(crate) struct Dequeued {
     /// The sequence number of the last one.
     pub(crate) up_to: u64,
-    /// Their count.
+    /// The number of dequeued appends.
     pub(crate) appends: u64,
 }
 

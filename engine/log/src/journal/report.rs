@@ -65,7 +65,7 @@ pub enum FileState {
 pub struct FileInfo {
     /// Its slot in the ring; `None` for a lost file that cannot be attributed to an existing file.
     pub slot: Option<usize>,
-    /// Its state.
+    /// The file's state.
     pub state: FileState,
     /// The sequence number and LSN range of a live or lost file.
     pub span: FileSpan,
@@ -92,9 +92,9 @@ pub struct ScanReport {
     pub corruption: Vec<JournalCorruption>,
     /// The number of intact writes.
     pub writes: u64,
-    /// The number of their frames, excluding marks and directories.
+    /// The number of frames in the intact writes, excluding marks and directories.
     pub frames: u64,
-    /// Their total size, including padding.
+    /// The total size of the intact writes, including padding.
     pub bytes: u64,
     /// The number of intact writes with a corrupt directory. These lose no data.
     pub corrupt_directories: u64,

@@ -39,11 +39,11 @@ pub struct Stats {
 /// The latencies of some writes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WriteTimes {
-    /// Their number.
+    /// The number of writes.
     pub count: u32,
-    /// Their sum.
+    /// The sum of the latencies.
     pub total: Duration,
-    /// Their maximum.
+    /// The longest latency.
     pub longest: Duration,
 }
 

@@ -283,7 +283,8 @@ impl<B: IoBackend> Journal<B> {
         self.run_writer_with(on_durable, || false).await
     }
 
-    /// The same, with a late mark whenever the last write `is_redundant`.
+    /// Runs the writer like [`Journal::run_writer`], but with a late mark whenever the last write
+    /// `is_redundant`.
     pub(crate) async fn run_writer_with(
         &self,
         mut on_durable: impl FnMut(Durable),

@@ -9,7 +9,7 @@ const BYTES_MAX: usize = 1 << 20;
 
 /// The applied entries after a checkpoint.
 pub(super) struct ReplayedTail {
-    /// The point after which they start.
+    /// The point after which the entries start.
     start: SnapshotPoint,
     /// The first index of each later term.
     terms: Vec<(Index, Term)>,

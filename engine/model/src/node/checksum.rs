@@ -27,7 +27,8 @@ static TIMES_X8: [u32; 256] = {
 
 /// `POWERS[i][n]` is x^(8 · n · 256^i).
 static POWERS: Powers = powers_of(ONE >> 1);
-/// The same for 1/x, which is the polynomial without its constant term, divided by x.
+/// `INVERSE_POWERS[i][n]` is (1/x)^(8 · n · 256^i). 1/x is the polynomial without its constant term, divided
+/// by x.
 static INVERSE_POWERS: Powers = powers_of((POLYNOMIAL << 1) | 1);
 
 type Powers = [[u32; 256]; 4];
@@ -97,8 +98,8 @@ pub fn append_batch(crc: u32, batch: &[u8]) -> u32 {
     }
 }
 
-/// Such a batch, as consecutive pieces for different checksums. A piece costs a pass over it or over the rest
-/// of the batch, whichever is shorter.
+/// A batch whose own checksum was verified, as consecutive pieces for different checksums. A piece costs a
+/// pass over it or over the rest of the batch, whichever is shorter.
 pub struct BatchPieces<'a> {
     batch: &'a [u8],
     own: Option<u32>,

@@ -7,7 +7,7 @@ use crate::{Offset, UnixMillis};
 pub struct CompactionReport {
     /// The end of the newest compaction order that the replica has applied.
     pub ordered_up_to: Offset,
-    /// The tombstone horizon of that order.
+    /// The tombstone horizon of the newest compaction order that the replica has applied.
     pub ordered_horizon: Offset,
     /// Passes have covered the log up to this offset.
     pub passed: Offset,

@@ -52,7 +52,7 @@ impl KeylessRecords {
         Err(Error::new(Code::InvalidBatch, message))
     }
 
-    /// The ascending indexes in the batch of the first [`KEYLESS_INDEXES_MAX`] of them.
+    /// The ascending indexes in the batch of the first [`KEYLESS_INDEXES_MAX`] records without a key.
     pub fn into_indexes(self) -> Vec<u32> {
         self.indexes
     }

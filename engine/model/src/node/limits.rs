@@ -68,7 +68,8 @@ pub const BYPASS_BYTES_IN_FLIGHT_MAX: usize = 4 << 20;
 pub const PRODUCER_RETRY_WINDOW: std::time::Duration = std::time::Duration::from_secs(300);
 /// A partition may keep this many producers however many the rest of its shard has.
 pub const PRODUCERS_PER_PARTITION_GUARANTEED: usize = 4096;
-/// Above those, the partitions of a shard share this multiple of [`Limits::producers_per_shard_max`].
+/// Above [`PRODUCERS_PER_PARTITION_GUARANTEED`], the partitions of a shard share this multiple of
+/// [`Limits::producers_per_shard_max`].
 pub const PRODUCER_BUDGET_FACTOR: usize = 10;
 
 /// The limits of one node's process. They may differ between nodes and between restarts.

@@ -51,7 +51,7 @@ pub struct StoredSettings {
 pub enum ClientFailover {
     /// None.
     Off,
-    /// Those that are known to lose, repeat and reorder nothing.
+    /// The clients that are known to lose, repeat and reorder nothing.
     #[default]
     Safe,
     /// All consumers, and all producers with acks.

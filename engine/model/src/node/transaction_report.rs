@@ -44,7 +44,7 @@ impl TransactionStatus {
 pub struct TransactionSummary {
     /// The transactional id.
     pub id: String,
-    /// Its state.
+    /// The transaction's state.
     pub status: TransactionStatus,
     /// Its producer.
     pub producer: ProducerEpoch,

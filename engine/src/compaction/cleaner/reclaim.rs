@@ -53,7 +53,11 @@ pub(super) struct Reclamation<'a, B: IoBackend> {
 }
 
 impl<'a, B: IoBackend> Reclamation<'a, B> {
-    /// It also updates the queue's size, and proposes the order if that is missing. The caller must flush.
+    /// Plans the rewrites that remove a replica's finished jobs; `None` if none is due, or if the partition
+    /// has no committed compaction order yet.
+    ///
+    /// It has two side effects. It updates the estimate of the queue's size. And on a leader with due
+    /// rewrites and no order, it proposes the order as a Raft command, so the caller must flush the shard.
     pub(super) fn due(
         cleaner: &'a Cleaner<B>,
         replica: &'a CompactedReplica<B>,

@@ -24,7 +24,7 @@ use std::ops::Range;
 /// The size of a read request and of a write, of which one each is in flight. An append waits behind them in
 /// the device, so their size matters more for its latency than their rate.
 const IO_BYTES: usize = 64 * 1024;
-/// The same at a high rate.
+/// The size of a read request and of a write while the cleaner runs at a high rate.
 const UNTHROTTLED_IO_BYTES: usize = 512 * 1024;
 /// Replaced files are deleted once they total this much. Each deletion costs two checkpoints.
 const DELETE_BYTES_MIN: u64 = 16 << 20;

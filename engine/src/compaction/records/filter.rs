@@ -51,7 +51,7 @@ impl BatchFilter {
         self.filter_by(batch, KeyRule::new(map, horizon))
     }
 
-    /// The same for any rule.
+    /// Removes records like [`BatchFilter::filter`], but by any rule.
     pub(crate) fn filter_by<'a>(
         &'a mut self,
         batch: BatchView<'a>,

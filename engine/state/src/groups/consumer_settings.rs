@@ -7,7 +7,7 @@ use flumen_model::{Code, Error, Result};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-/// The prefix of all their keys.
+/// The prefix of the keys of all consumer group settings.
 pub const CONSUMER_SETTINGS_PREFIX: &str = "consumer.";
 const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
 const SESSION: &str = "consumer.session.timeout.ms";

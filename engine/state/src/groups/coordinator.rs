@@ -43,7 +43,7 @@ pub struct Settings {
     pub members_max: usize,
     /// The maximum size of one group's subscriptions and assignments, in bytes.
     pub group_bytes_max: u64,
-    /// The same limit for all groups together.
+    /// The maximum size of all groups' subscriptions and assignments together, in bytes.
     pub bytes_max: u64,
     /// The minimum and maximum session timeout that a member may request, in ms.
     pub session_ms: (i32, i32),

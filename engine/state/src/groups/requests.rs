@@ -56,7 +56,7 @@ pub enum JoinResponse {
 pub struct Joined {
     /// The generation.
     pub generation: i32,
-    /// For example `consumer` or `connect`.
+    /// The protocol type, for example `consumer` or `connect`.
     pub protocol_type: Box<str>,
     /// The protocol that all members support and most prefer.
     pub protocol: Box<str>,

@@ -51,7 +51,7 @@ pub enum Command {
     },
     /// Allocates a block of producer ids.
     AllocateProducers {
-        /// How many.
+        /// The number of ids.
         count: u32,
     },
     /// Reports that a shard has purged all of its replicas of a deleted topic. Idempotent.

@@ -51,7 +51,8 @@ impl ReplicationFactor {
         if self.is_single() { 1 } else { self.replicas_unless_single(nodes) }
     }
 
-    /// The same for a replicated partition. One can have been reassigned in a topic with a factor of 1.
+    /// The replica count of a replicated partition in a cluster of `nodes` nodes. Such a partition can have
+    /// been reassigned in a topic with a factor of 1.
     pub fn replicas_unless_single(self, nodes: usize) -> usize {
         nodes.min(if self.is_above_three() { REPLICAS_MAX } else { FAILOVER_REPLICAS })
     }

@@ -44,7 +44,7 @@ pub struct MirrorOptions {
     pub drops_deleted_groups: bool,
     /// It keeps adding the source's ACLs, and removes its own when the source has.
     pub follows_acls: bool,
-    /// The same for users and quotas.
+    /// The mirror keeps adding the source's users and quotas, and removes its own when the source has.
     pub follows_users: bool,
     /// The operator accepts copies with one replica. It needs `Feature::TermIds`.
     pub accepts_one_replica: bool,
@@ -72,7 +72,7 @@ pub struct Mirror {
     pub source: MirrorSource,
     /// The cluster id that the source had when the mirror was created.
     pub source_cluster: String,
-    /// Its state.
+    /// The mirror's state.
     pub phase: MirrorPhase,
     /// Its options.
     pub options: MirrorOptions,
@@ -106,7 +106,7 @@ pub struct MirrorLink {
     /// The settings that were last read from the source. Only their changes are applied, so local changes
     /// stay.
     pub source_settings: TopicSettings,
-    /// Its state.
+    /// The link's state.
     pub phase: LinkPhase,
     /// When it entered that state. A failback starts with the time at which its source was promoted.
     pub since: UnixMillis,

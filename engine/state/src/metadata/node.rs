@@ -81,9 +81,9 @@ pub struct Address {
 /// A node's advertised addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses {
-    /// For the cluster's other nodes.
+    /// The address for the cluster's other nodes.
     pub peers: Address,
-    /// For native clients.
+    /// The address for native clients.
     pub native: Address,
     /// For Kafka clients, in listener order. A client receives the other nodes' addresses at the index of the
     /// listener that it used.

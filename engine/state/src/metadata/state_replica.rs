@@ -9,7 +9,7 @@ use uuid::Uuid;
 /// Set in the ids of replicas that were added after the cluster was created, if their node number fits in
 /// `SHORT_BITS`.
 const LATER: u64 = 1 << 63;
-/// The width of the node number in those ids, and in all others.
+/// The width of the node number in the ids that have [`LATER`] set. All other ids use `NODE_BITS`.
 const SHORT_BITS: u32 = 8;
 const NODE_BITS: u32 = 16;
 

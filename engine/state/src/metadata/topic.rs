@@ -53,12 +53,12 @@ pub struct PartitionReassignment {
 pub struct InitialReplicas {
     /// The lowest id.
     pub lowest: ReplicaId,
-    /// Their number.
+    /// The number of initial replicas.
     pub count: u16,
 }
 
 impl InitialReplicas {
-    /// Their ids.
+    /// The ids of the initial replicas.
     pub fn ids(self) -> impl Iterator<Item = ReplicaId> {
         (0..self.count).map(move |index| ReplicaId(self.lowest.0.saturating_add(index.into())))
     }
@@ -138,7 +138,7 @@ impl Partition {
         self.reassignment.as_ref().map_or_else(|| self.places(), |reassignment| reassignment.original.clone())
     }
 
-    /// Those of them that vote.
+    /// The locations of the voters, without the effect of a reassignment in progress.
     pub fn current_voters(&self) -> Places {
         let mut places = self.current_places();
         places.truncate(if places.len() == 2 { 1 } else { places.len() });

@@ -21,7 +21,7 @@ pub struct Generation {
     pub number: i32,
     /// When the generation began.
     pub since: UnixMillis,
-    /// For example `consumer` or `connect`.
+    /// The protocol type, for example `consumer` or `connect`.
     pub protocol_type: Box<str>,
     /// The protocol that was chosen; empty without members.
     pub protocol: Box<str>,

@@ -17,7 +17,8 @@ const RETURNING_MIN: usize = 8;
 /// The state of a table that has evicted a producer which might still have retried.
 #[derive(Clone, Debug)]
 pub(super) struct Overflow {
-    /// The highest id among those producers. Ids are allocated in order, so a higher one is a new producer.
+    /// The highest id of an evicted producer that might still have retried. Ids are allocated in order, so a
+    /// higher one is a new producer.
     highest_evicted: ProducerId,
     /// The last producers that have returned, oldest first.
     returned: VecDeque<ProducerId>,

@@ -53,7 +53,7 @@ pub struct Ledger {
     pub(super) deletes_acknowledged: bool,
     /// The acknowledged records after `start`.
     pub(super) acknowledged: OffsetRanges,
-    /// The other states of records at or after `start`.
+    /// The states of the records at or after `start`, other than acknowledged.
     pub(super) runs: RangeMap<Offset, RecordState>,
 }
 
@@ -90,7 +90,7 @@ impl Ledger {
         &self.acknowledged
     }
 
-    /// The other states of records at or after the start.
+    /// The states of the records at or after the start, other than acknowledged.
     pub(super) fn runs(&self) -> &RangeMap<Offset, RecordState> {
         &self.runs
     }

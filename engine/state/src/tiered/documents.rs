@@ -70,7 +70,7 @@ pub struct Extent {
     pub end: Offset,
     /// The bytes of batches that the partition has uploaded before.
     pub position: u64,
-    /// The same, including its own.
+    /// The bytes of batches that the partition has uploaded up to the end of this extent.
     pub end_position: u64,
     /// The highest timestamp.
     pub max_timestamp: UnixMillis,
@@ -175,7 +175,7 @@ impl Manifest {
         });
     }
 
-    /// The same manifest with other extents.
+    /// A copy of this manifest with other extents.
     pub fn with_extents(&self, extents: impl IntoIterator<Item = Extent>) -> Manifest {
         let mut manifest = Manifest { settings: self.settings.clone(), extents: Vec::new(), ..*self };
         extents.into_iter().for_each(|extent| manifest.push(extent));

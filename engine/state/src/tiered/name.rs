@@ -40,7 +40,7 @@ impl ObjectName {
         (self.random >> 32) as u32
     }
 
-    /// The same with another tag.
+    /// This name with another tag.
     pub fn with_tag(self, tag: u32) -> ObjectName {
         ObjectName { random: u64::from(tag) << 32 | u64::from(self.random as u32), ..self }
     }

@@ -46,8 +46,8 @@ pub struct DecidedTransaction {
 pub struct TransactionalId {
     /// The current producer.
     pub producer: ProducerEpoch,
-    /// The same producer before its last epoch bump, which it may not know of yet. `None` if a new instance
-    /// has taken over.
+    /// The current producer before its last epoch bump, which it may not know of yet. `None` if a new
+    /// instance has taken over.
     pub previous: Option<ProducerEpoch>,
     /// The producer's transaction timeout.
     pub timeout_ms: u32,
@@ -177,7 +177,8 @@ pub(super) fn not_begun() -> Error {
     invalid_state("the producer has no ongoing transaction; begin one first")
 }
 
-/// Another request has changed the id since the coordinator decided that it needs no new producer id.
+/// The error for when another request has changed the id since the coordinator decided that it needs no new
+/// producer id.
 pub(super) fn no_spare_id() -> Error {
     Error::new(Code::ConcurrentTransactions, "the transactional id has just changed; retry")
 }

@@ -129,7 +129,7 @@ pub(crate) struct Routes {
     named: BTreeSet<NodeId>,
     /// The partitions for which the bootstrap node reported no leader.
     leaderless: BTreeSet<RaftGroupId>,
-    /// The first of them, as an error.
+    /// The first partition without a leader, as an error.
     missing_leader: Option<Error>,
     /// The nodes that have lost a leadership, until the session takes them.
     former_leaders: BTreeSet<NodeId>,
@@ -139,7 +139,7 @@ pub(crate) struct Routes {
     is_incomplete: bool,
     /// The earliest time of the next refresh, so that errors do not flood the node with requests.
     not_before: Moment,
-    /// The same for a refresh of missing topics.
+    /// The earliest time of the next refresh of missing topics.
     incomplete_not_before: Moment,
 }
 

@@ -17,7 +17,7 @@ pub enum Resolver {
     /// With `/etc/hosts`, and the name servers and search domains of `/etc/resolv.conf`.
     #[default]
     Dns,
-    /// The same with other name servers.
+    /// With `/etc/hosts` and the search domains of `/etc/resolv.conf`, but with these name servers.
     NameServers(Vec<SocketAddr>),
     /// With the C library, which also knows mDNS and other NSS sources, **but blocks**.
     System,

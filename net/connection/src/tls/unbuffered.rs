@@ -22,7 +22,7 @@ pub(super) struct Unbuffered {
     /// The records of an incomplete handshake message, which rustls needs again, and then an incomplete
     /// record.
     held: Vec<u8>,
-    /// The start of that record.
+    /// The start of the incomplete record in `held`.
     seen: usize,
     /// Plaintext for which the reader had no space.
     unread: Vec<u8>,

@@ -6,7 +6,8 @@
 use flumen_io::Mono;
 use std::time::Duration;
 
-/// Such a request may arrive until the client's timeout of 60 s, counted from the survivors' last turn.
+/// A client's metadata request may reach the cut-off node until the client's timeout of 60 s, counted from
+/// the survivors' last turn.
 const CUT_OFF_MAX: Duration = Duration::from_secs(90);
 /// A node that has returned needs this long to learn the leaders of its partitions.
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);

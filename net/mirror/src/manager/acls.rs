@@ -92,7 +92,7 @@ impl<'a, B: IoBackend> Scope<'a, B> {
                 && matches!(acl.resource_type, ResourceType::Topic | ResourceType::Group)
     }
 
-    /// Those of the source's ACLs that the clients need, and that this cluster lacks.
+    /// The source's ACLs that the clients need, and that this cluster lacks.
     pub(super) fn missing(&self, view: &MetadataView, listed: &[Acl]) -> MissingAcls {
         let existing = BTreeSet::from_iter(view.security().acls(&AclFilter::default()));
         MissingAcls::of(
@@ -102,7 +102,7 @@ impl<'a, B: IoBackend> Scope<'a, B> {
 }
 
 pub(super) struct MissingAcls {
-    /// In the order in which they are added: the denials first.
+    /// The ACLs that can be copied, in the order in which they are added: the denials first.
     pub(super) valid: Vec<Acl>,
     /// Why each of the others cannot be copied.
     pub(super) problems: Vec<String>,

@@ -77,8 +77,8 @@ pub(super) enum Depth {
     Complete,
     /// Everything, and an offset that an open transaction may change is an error.
     Final,
-    /// The same within the short timeout of a forced promotion, so it reads only a part of the deleted
-    /// groups.
+    /// Like `Final`, but within the short timeout of a forced promotion, so it reads only a part of the
+    /// deleted groups.
     Forced,
 }
 

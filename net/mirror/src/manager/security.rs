@@ -44,7 +44,7 @@ struct Report {
     equal: Vec<u64>,
     /// This cluster's other entries that no mirror follows: their digests and descriptions.
     different: Vec<(u64, String)>,
-    /// Those among them that an adoption must leave alone.
+    /// The digests of the `different` entries that an adoption must leave alone.
     kept: BTreeSet<u64>,
     /// The principals that keep a copied right to a promoted topic, which the source has revoked.
     promoted_principals: BTreeSet<String>,

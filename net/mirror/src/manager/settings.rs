@@ -9,7 +9,7 @@ use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE, TopicSetting
 
 /// Without these, a local default could delete the copied records.
 const REQUIRED: [&str; 3] = ["retention.ms", "retention.bytes", "cleanup.policy"];
-/// These are copied too, even if they are the source's defaults.
+/// The settings beside [`REQUIRED`] that are copied even if they are the source's defaults.
 const COPIED: [&str; 9] = [
     "delete.retention.ms",
     "min.compaction.lag.ms",

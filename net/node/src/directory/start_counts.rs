@@ -117,7 +117,7 @@ pub(super) async fn verify_one<B: IoBackend>(
     compare(backend, paths, index, &prefix_of(index, generation)).await.map(drop)
 }
 
-/// The same for each working drive.
+/// Fails if any working drive is outdated. It writes nothing.
 pub(crate) async fn verify<B: IoBackend>(backend: &B, paths: &[PathBuf]) -> Result<()> {
     for (index, prefix) in counted_drives(backend, paths).await? {
         compare(backend, paths, index, &prefix).await?;

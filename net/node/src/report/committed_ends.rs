@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The time that the leaders have to respond. The core's heartbeat waits meanwhile.
 const TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Requests them from the leaders, and leaves out the partitions whose leader does not respond.
+/// Requests the committed ends from the leaders, and leaves out the partitions whose leader does not respond.
 pub(super) async fn request<B: IoBackend>(
     router: &Router<B>,
     shard: &Shard<B>,

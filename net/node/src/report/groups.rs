@@ -47,7 +47,7 @@ pub(super) async fn add<B: IoBackend>(
     }
 }
 
-/// Also adds the group's topics to `topics`.
+/// The report of one group. It also adds the group's topics to `topics`.
 async fn of_group<B: IoBackend>(
     view: &MetadataView,
     (name, subscription): (&str, &Subscription),

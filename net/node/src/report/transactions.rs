@@ -13,7 +13,7 @@ pub struct TransactionMetrics {
     pub ids: u64,
     /// The number of transactions that are ongoing, or whose markers are being written.
     pub open: u64,
-    /// The age of the oldest of them.
+    /// The age of the oldest open transaction.
     pub oldest: Duration,
 }
 

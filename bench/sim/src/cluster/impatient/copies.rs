@@ -21,7 +21,7 @@ pub(super) struct Backup {
     pub(super) machine: ClusterMachine,
     /// The records of its completed runs.
     pub(super) records: Ledger,
-    /// The cluster has returned to a snapshot since the last of them.
+    /// The cluster has returned to a snapshot since the backup's last completed run.
     pub(super) may_be_ahead: bool,
 }
 

@@ -34,7 +34,7 @@ const LINGER: Duration = Duration::from_secs(3);
 pub(super) enum Rights {
     /// It has never had any.
     Never,
-    /// It has them, or is about to.
+    /// The tenant has the rights, or is about to.
     Granted,
     /// It has none in this version of the security tables, or in any later one.
     RevokedIn(u64),

@@ -16,7 +16,7 @@ pub struct TransactionPlan {
     pub(super) value_bytes_max: u64,
     pub(super) timeout_ms: u64,
     pub(super) has_backups: bool,
-    /// Otherwise the producers write single batches.
+    /// Whether the producers use transactions. Otherwise they write single batches.
     pub(super) has_transactions: bool,
     pub(super) is_queue: bool,
     /// The queue has a job index, which must pass markers and aborted jobs.

@@ -31,8 +31,8 @@ impl<B: IoBackend> Repairer<'_, B> {
             || inner.active.as_ref().is_some_and(|active| is_unknown(active.first_timestamp))
     }
 
-    /// Examines those segments and updates their indexes. The new timestamps take effect at once, and are
-    /// durable with the next checkpoint.
+    /// Examines the segments that have no timestamp, and updates their indexes. The new timestamps take
+    /// effect at once, and are durable with the next checkpoint.
     ///
     /// # Errors
     /// `Corrupt` if a segment is corrupt, or an I/O error. The call can be retried.

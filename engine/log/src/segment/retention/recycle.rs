@@ -32,7 +32,7 @@ pub(in crate::segment) struct RecycledFile {
 /// The recycled files of one shard.
 #[derive(Default)]
 pub(in crate::segment) struct RecycledFiles {
-    /// Their directory. It is set once the files left by an earlier run have been listed.
+    /// The directory of the recycled files. It is set once the files left by an earlier run have been listed.
     dir: RefCell<Option<PathBuf>>,
     bytes_max: Cell<u64>,
     wanted_at: Cell<Option<Mono>>,

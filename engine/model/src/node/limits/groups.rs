@@ -7,8 +7,8 @@ use super::{BLOCK_BYTES, JOURNAL_BYTES_MIN, JOURNAL_FILES};
 /// The most bytes of committed offsets and group membership together. Twenty groups with offsets in 10,000
 /// partitions take a third of it. In memory the state takes about twice as much.
 pub const OFFSETS_BYTES_MAX: u64 = 32 * 1024 * 1024;
-/// That state is also limited to 1/n of the journal, since it is checkpointed in full each time the journal
-/// wraps around.
+/// Committed offsets and group membership are limited to 1/n of the journal, since they are checkpointed in
+/// full each time the journal wraps around.
 pub const OFFSETS_JOURNAL_DIVISOR: u64 = 4;
 /// The most memory for the metadata and assignments of one consumer group's members. A thousand members that
 /// subscribe to a hundred topics each, with two protocols, take a third of it.
@@ -27,8 +27,9 @@ pub const SHARE_WINDOW_RECORDS: u64 = 10_000;
 /// A partition with `queue.order=key` looks at no later job while this many wait for an earlier job with
 /// their key.
 pub const BLOCKED_JOBS_MAX: usize = 2_000_000;
-/// The same for all unfinished jobs that the leader has read, of which consecutive ones with one key count as
-/// one. Each can add a range of finished jobs to the partition's checkpoint.
+/// A queue's partition looks at no later job while the leader has read this many unfinished jobs, of which
+/// consecutive ones with one key count as one. Each can add a range of finished jobs to the partition's
+/// checkpoint.
 pub const INDEXED_JOBS_MAX: usize = 200_000;
 /// The most jobs of a partition that wait for their due time.
 pub const SCHEDULED_JOBS_MAX: usize = 100_000;

@@ -42,7 +42,7 @@ impl TopicSettings {
         u64::try_from(self.value(Key::LocalRetentionBytes, None)).ok()
     }
 
-    /// The same settings with tiering off.
+    /// These settings with tiering off.
     pub fn without_tiering(mut self) -> TopicSettings {
         self.set[Key::RemoteStorageEnable as usize].take_if(|value| *value == 1);
         self

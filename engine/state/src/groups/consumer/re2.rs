@@ -76,7 +76,8 @@ impl<'a> Parser<'a> {
         Some(text)
     }
 
-    /// Captures are never read, and many of them make matching slow.
+    /// Translates the start of a group. It does not capture: captures are never read, and many of them make
+    /// matching slow.
     fn group(&mut self) -> Parsed<()> {
         let is_lookbehind = self.rest.starts_with("?<=") || self.rest.starts_with("?<!");
         if !is_lookbehind && (self.skip("?P<") || self.skip("?<")) {

@@ -8,7 +8,7 @@ struct Flush {
     tag: u64,
     /// The number of records accepted before the flush. All must be in a batch first.
     accepted: u64,
-    /// Then all batches with a lower id must complete.
+    /// Once the accepted records are in batches, all batches with a lower id than this must complete.
     below: Option<u64>,
 }
 

@@ -92,7 +92,7 @@ impl NewRecord {
 pub(crate) struct Append<'a> {
     /// Never empty. Only a conditional append has several.
     pub(crate) records: &'a [RecordRef<'a>],
-    /// An upper bound on their size in a batch.
+    /// An upper bound on the records' size in a batch.
     pub(crate) bytes: usize,
     pub(crate) expected: Option<Offset>,
     pub(crate) tag: u64,

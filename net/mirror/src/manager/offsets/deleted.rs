@@ -12,7 +12,8 @@ use flumen_model::Result;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
-/// These share their requests to the source, except for FindCoordinator.
+/// The deleted groups that a round drops together. They share their requests to the source, except for
+/// FindCoordinator.
 const DROPPED_PER_ROUND: usize = 100;
 const WARNING_PERCENT: usize = 80;
 
@@ -20,8 +21,8 @@ const WARNING_PERCENT: usize = 80;
 pub(super) struct DeletedGroups {
     is_scan_due: Cell<bool>,
     names: RefCell<BTreeSet<String>>,
-    /// Those that their coordinator has confirmed as deleted. A source also leaves a group out of its listing
-    /// if the mirror's user has lost the right to it.
+    /// The groups that their coordinator has confirmed as deleted. A source also leaves a group out of its
+    /// listing if the mirror's user has lost the right to it.
     confirmed: RefCell<BTreeSet<String>>,
     /// All groups of this cluster at the last scan.
     local_groups: Cell<usize>,

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 const NEWEST: Offset = Offset(u64::MAX);
 /// The pages of one partition in a round in the background, and in one that needs all.
 const PAGES_MAX: (usize, usize) = (4, 400);
-/// Their requests share a pipeline. It bounds the pages that wait in memory.
+/// The partitions whose requests share a pipeline. It bounds the pages that wait in memory.
 const PARTITIONS_AT_ONCE: usize = 16;
 
 /// The pages of an ordered partition that are read and not stored yet. They are stored oldest first, or a

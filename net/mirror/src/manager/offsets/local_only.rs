@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 pub(super) struct LocalOnlyGroups(RefCell<Vec<GroupOutcome>>);
 
 impl LocalOnlyGroups {
-    /// Adds them to the outcome of a round that has read all of the source's groups.
+    /// Adds the local-only groups to the outcome of a round that has read all of the source's groups.
     pub(super) async fn run<B: IoBackend>(&self, round: &Round<'_, B>, outcome: &mut Outcome) -> Result<()> {
         let reported = BTreeSet::from_iter(outcome.groups.iter().map(|group| group.status.name.clone()));
         let is_relevant = |name: &str| round.client.matches_group(name) && !reported.contains(name);

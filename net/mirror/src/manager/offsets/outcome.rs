@@ -9,7 +9,7 @@ pub(in crate::manager) struct GroupOutcome {
     pub(in crate::manager) status: GroupStatus,
     /// The mirrored topics in which it has offsets. A failed group without any may have them in all.
     pub(super) topics: BTreeSet<String>,
-    /// Those in which the offsets here are not known to be final.
+    /// The mirrored topics in which the group's offsets here are not known to be final.
     pub(super) unsettled: BTreeSet<String>,
     /// How its consumers would miss records after a promotion.
     pub(super) loss: Option<String>,
@@ -70,7 +70,7 @@ pub(in crate::manager) struct Outcome {
     pub(in crate::manager) is_read: bool,
     /// Why some groups may be missing.
     pub(in crate::manager) failure: Option<String>,
-    /// Those that need attention first.
+    /// The outcome of each group, starting with the groups that need attention.
     pub(in crate::manager) groups: Vec<GroupOutcome>,
     pub(in crate::manager) warnings: Vec<String>,
     /// Notices that only a promotion shows.

@@ -28,7 +28,7 @@ const SHARE_SETTINGS_PREFIX: &str = "share.";
 #[derive(Clone, Default)]
 pub(in crate::manager) struct GroupSettings {
     is_share: bool,
-    /// Those that this cluster accepts.
+    /// The group's settings that this cluster accepts.
     pub(in crate::manager) values: Vec<(String, String)>,
     /// A description of each that is not copied.
     pub(in crate::manager) differences: Vec<String>,

@@ -146,7 +146,8 @@ impl<'a> PromotedRights<'a> {
         acl.resource_type == ResourceType::Topic && covers(&self.promoted) && !covers(&self.mirrored)
     }
 
-    /// Those applications also need their groups and transactional ids.
+    /// Whether the applications of the promoted topics need an ACL. Besides those topics, they need their
+    /// groups and transactional ids.
     fn contains(&self, acl: &Acl) -> bool {
         self.is_of_topics(acl)
             || acl.resource_type != ResourceType::Topic && self.principals.contains(acl.principal.as_str())

@@ -76,7 +76,7 @@ pub(super) struct Compared {
     pub(super) next: Offset,
     /// The records that both sides have.
     pub(super) records: u64,
-    /// Those that retention, compaction or a queue has removed on one side.
+    /// The records that retention, compaction or a queue has removed on one side.
     pub(super) skipped: u64,
     /// The first difference.
     pub(super) difference: Option<String>,
