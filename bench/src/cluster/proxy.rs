@@ -1,5 +1,5 @@
 //! TCP proxies between the nodes, for network partitions. Peers connect to a node through its proxy, which
-//! identifies the caller from the greeting (`net/peers/FORMAT.md`). Data on a blocked link is delayed rather
+//! identifies the caller from the greeting (`net/cluster/peers/FORMAT.md`). Data on a blocked link is delayed rather
 //! than dropped, as with TCP over packet loss. The proxies run on their own thread so that other work does
 //! not slow the nodes.
 

@@ -39,7 +39,7 @@ impl<B: IoBackend> Connection<B> {
 }
 
 impl<B: IoBackend> RequestContext<B> {
-    /// The rule of every request kind; keep the table in `net/wire/FORMAT.md` in step. The match has no
+    /// The rule of every request kind; keep the table in `net/protocols/wire/FORMAT.md` in step. The match has no
     /// default, so that a new kind does not compile without a rule.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn authorize(&self, request: &AnyRequest) -> Result<()> {

@@ -10,9 +10,9 @@ const PURE: [&str; 8] = [
     "replication/src/",
     "engine/model/src/",
     "engine/state/src/",
-    "net/sasl/src/",
-    "net/wire/src/",
-    "net/kafka/src/",
+    "net/security/sasl/src/",
+    "net/protocols/wire/src/",
+    "net/protocols/kafka/src/",
     "net/client/src/core",
 ];
 
@@ -20,13 +20,13 @@ const PURE: [&str; 8] = [
 const THROUGH_IO_TRAITS: [&str; 11] = [
     "engine/src/",
     "engine/log/src/",
-    "net/access/src/",
+    "net/security/access/src/",
     "net/connection/src/",
     "net/native-server/src/",
-    "net/rpc/src/",
-    "net/service/src/",
-    "net/controller/src/",
-    "net/peers/src/",
+    "net/cluster/rpc/src/",
+    "net/cluster/service/src/",
+    "net/cluster/controller/src/",
+    "net/cluster/peers/src/",
     "net/kafka-server/src/",
     "net/node/src/",
 ];

@@ -8,10 +8,13 @@ const C_LIBRARY: &str = "net/client-c/src/";
 
 /// Other files outside `engine/io` that may use `unsafe`, each with its reason.
 const UNSAFE: [(&str, &str); 4] = [
-    ("net/kerberos/src/library.rs", "it calls the system's GSSAPI library"),
+    ("net/security/kerberos/src/library.rs", "it calls the system's GSSAPI library"),
     ("bench/src/sys.rs", "the harness pins threads and waits finer than a clock tick, outside any node"),
     ("replication/tests/memory.rs", "a counting allocator measures what a replica takes"),
-    ("net/node-tests/tests/node/common/allocator.rs", "a counting allocator measures a node's memory use"),
+    (
+        "net/node/node-tests/tests/node/common/allocator.rs",
+        "a counting allocator measures a node's memory use",
+    ),
 ];
 
 /// The crate names of the async runtimes.
@@ -90,7 +93,7 @@ fn only_the_binary_and_the_benchmarks_name_a_real_io_backend() {
     ];
     let may = |path: &str| {
         is_io_crate(path)
-            || ["net/flumen/", "net/real-node/", "bench/src/", "tuning/src/probe/"]
+            || ["net/flumen/src/", "net/node/real-node/", "bench/src/", "tuning/src/probe/"]
                 .iter()
                 .any(|folder| path.starts_with(folder))
     };
@@ -134,7 +137,7 @@ fn every_crate_except_engine_io_forbids_unsafe() {
     };
     let excused = |path: &str| path == "engine/io/src/lib.rs" || path.starts_with(C_LIBRARY);
     // A crate with a listed exception uses `deny`, so that the one file can allow it.
-    let denies = |path: &str| ["bench/src/lib.rs", "net/kerberos/src/lib.rs"].contains(&path);
+    let denies = |path: &str| ["bench/src/lib.rs", "net/security/kerberos/src/lib.rs"].contains(&path);
     let mut findings = Vec::new();
     for (source, parts) in rust().into_iter().filter(|(source, _)| root(&source.path)) {
         let wanted = if denies(&source.path) { "#![deny(unsafe_code)]" } else { "#![forbid(unsafe_code)]" };

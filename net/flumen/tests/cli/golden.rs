@@ -1,8 +1,8 @@
 //! Tests of data directories that earlier versions wrote (kept and described in
-//! `net/node-tests/tests/golden`), opened by the real binary. The `check` result and every record must match
+//! `net/node/node-tests/tests/golden`), opened by the real binary. The `check` result and every record must match
 //! the directory's listing, and the node must accept new records.
 
-#[path = "../../../node-tests/tests/node/common/packed_files.rs"]
+#[path = "../../../node/node-tests/tests/node/common/packed_files.rs"]
 mod packed_files;
 
 use crate::common::{BACKENDS, Node, assert_checks, assert_output, flumen, output_text};
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// The packed golden directories of all versions. Each has a listing beside it.
 fn all() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node-tests/tests/golden");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/node-tests/tests/golden");
     let listed = |folder: &Path| folder.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
     let versions: Vec<PathBuf> = listed(&folder);
     let files =

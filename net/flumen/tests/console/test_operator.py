@@ -127,7 +127,7 @@ def test_other_hosts_and_sites_get_no_console(cluster):
 
 def test_promtool_accepts_the_metrics_the_alerts_and_the_dashboard(cluster, tmp_path):
     scrapes = [cluster.get("/metrics", node) for node in cluster.nodes]
-    for text in [*scrapes, Path("net/http/src/metrics/golden.txt").read_text()]:
+    for text in [*scrapes, Path("net/flumen/http/src/metrics/golden.txt").read_text()]:
         subprocess.run(["promtool", "check", "metrics"], input=text, text=True, check=True)
     for series in 'group_topic_lag_records{group="archive",topic="telemetry"}', 'queue_dead_letter_records{queue="jobs"}':
         assert len(re.findall(re.escape(series) + " [1-9]", "".join(scrapes))) == 1

@@ -202,10 +202,10 @@ mod tests {
 
     /// The directory of this crate and of every workspace crate that it depends on, by crate name.
     fn crates() -> BTreeMap<String, PathBuf> {
-        let root = Path::new("../..");
-        let workspace = manifest(Path::new("../.."));
+        let root = Path::new("../../..");
+        let workspace = manifest(Path::new("../../.."));
         let mut found = BTreeMap::new();
-        let mut pending = vec![("flumen".to_owned(), PathBuf::from("../flumen"))];
+        let mut pending = vec![("flumen".to_owned(), PathBuf::from(".."))];
         while let Some((name, directory)) = pending.pop() {
             for dependency in manifest(&directory)["dependencies"].as_table().unwrap().keys() {
                 let entry = workspace["workspace"]["dependencies"].get(dependency);

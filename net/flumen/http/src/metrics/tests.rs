@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const BUILD: Build = Build { version: "1.2.3", commit: "abc1234" };
-const DOCUMENT: &str = include_str!("../../../../docs/reference/metrics.md");
-const ALERTS: &str = include_str!("../../../../systemd/prometheus-alerts.yml");
-const DASHBOARD: &str = include_str!("../../../../systemd/grafana-dashboard.json");
+const DOCUMENT: &str = include_str!("../../../../../docs/reference/metrics.md");
+const ALERTS: &str = include_str!("../../../../../systemd/prometheus-alerts.yml");
+const DASHBOARD: &str = include_str!("../../../../../systemd/grafana-dashboard.json");
 
 const FORMER_NAMES: [(&str, &str); 3] = [
     ("flumen_partitions_damaged", "flumen_partitions_corrupt"),
@@ -294,8 +294,8 @@ fn the_series_by_topic_are_bounded_and_the_count_shows_it() {
 
 #[test]
 fn every_alert_has_a_row_in_the_runbook_and_a_rule_test() {
-    let runbook = include_str!("../../../../docs/runbook.md");
-    let tests = include_str!("../../../../systemd/prometheus-alerts.test.yml");
+    let runbook = include_str!("../../../../../docs/runbook.md");
+    let tests = include_str!("../../../../../systemd/prometheus-alerts.test.yml");
     for alert in ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(
             runbook.contains(&format!("`{alert}`")) && tests.contains(&format!("\"{alert}\"")),

@@ -261,6 +261,6 @@ The first matching row applies. [Settings](settings.md) describes each key.
             }
             page += &format!("| `{}` | {} |\n", names.join("`, `"), equivalent.advice());
         }
-        crate::golden::assert_current("../../docs/reference/kafka-settings.md", &page);
+        crate::golden::assert_current("../../../docs/reference/kafka-settings.md", &page);
     }
 }

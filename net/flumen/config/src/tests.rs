@@ -319,7 +319,7 @@ fn the_sample_gives_the_defaults_both_commented_out_and_uncommented() {
 
 #[test]
 fn the_packaged_sample_file_is_current() {
-    golden::assert_current("../../systemd/flumen.toml", &sample());
+    golden::assert_current("../../../systemd/flumen.toml", &sample());
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::Command;
 
-const ROOT: &str = "../..";
+const ROOT: &str = "../../..";
 
 fn main() {
     println!("cargo::rerun-if-env-changed=FLUMEN_COMMIT");
