@@ -34,6 +34,7 @@ const CRATES: &[&str] = &[
     "_replication",
     "_rpc",
     "_sasl",
+    "_schemas",
     "_secrets",
     "_service",
     "_state",

@@ -42,6 +42,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
 
+/// The stack of the console's threads. The most deeply nested record needs half of it in an unoptimized build, and
+/// an overflow would end the node.
+const STACK_BYTES: usize = 16 << 20;
 /// Maximum number of concurrent connections. Further ones wait in the kernel's accept queue.
 const CONNECTIONS_MAX: usize = 32;
 /// Maximum lifetime of a connection, which serves a single request.
@@ -98,7 +101,11 @@ impl HttpServer {
         let listener = std::net::TcpListener::bind(address).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .thread_stack_size(STACK_BYTES)
+            .enable_all()
+            .build()
+            .map_err(failed)?;
         let state = Arc::new(HttpState {
             console: Console::new(config, address),
             access: security.map(HttpAccess::new),

@@ -1,4 +1,5 @@
-//! Tests of the decoder against a registry in memory. Each runs on a stack of the size that the console's threads have.
+//! Tests of the decoder against a registry in memory. Their stacks are much smaller than those of the console
+//! and the command line.
 
 #![allow(unreachable_pub, clippy::unwrap_used)]
 #![allow(clippy::disallowed_types, reason = "a test shares its registry with the decoder")]
