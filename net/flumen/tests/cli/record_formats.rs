@@ -115,7 +115,7 @@ fn json_that_is_not_a_record_is_refused_with_its_line() {
     for (line, cause) in [
         (r#"{"key": "k"}"#, "missing field `value`"),
         (r#"{"id": 1, "value": "v"}"#, "unknown field `id`"),
-        (r#"{"value": 1}"#, "expected a string"),
+        (r#"{"value": 1}"#, "its value must be a string"),
         (r#"{"value": {"hex": "f"}}"#, "expected a string"),
         (r#"{"value": {"hex": "ff", "name": "x"}}"#, "expected a string"),
         (r#"{"value": "v"} {"value": "w"}"#, "trailing"),

@@ -9,10 +9,17 @@ use flumen_model::{PartitionNumber, UnixMillis, partitioner};
 use flumen_wire::TopicMetadata;
 use std::num::NonZeroU32;
 
-/// Each field becomes `None` when its warning is printed.
+/// The default partitioners of the common clients.
+const PARTITIONERS: [Partitioner; 3] = [partitioner::of_key, of_librdkafka, of_go_clients];
+
+type Partitioner = fn(&[u8], NonZeroU32) -> PartitionNumber;
+
+/// Each option becomes `None` when its warning is printed.
 pub(super) struct JsonWarnings {
     expired_before: Option<UnixMillis>,
     partitions: Option<NonZeroU32>,
+    /// The partitioners that explain all records so far.
+    partitioners: Vec<Partitioner>,
 }
 
 impl JsonWarnings {
@@ -24,6 +31,7 @@ impl JsonWarnings {
         JsonWarnings {
             expired_before: retention_ms.map(|ms| UnixMillis(now().0.saturating_sub_unsigned(ms))),
             partitions: NonZeroU32::new(topic.partitions.len() as u32),
+            partitioners: PARTITIONERS.into(),
         }
     }
 
@@ -36,24 +44,29 @@ impl JsonWarnings {
                  within minutes; raise retention.ms now, and check that timestamps are in milliseconds",
             );
         }
-        if let (Some(key), Some(partition)) = (&record.key, record.partition)
-            && self.partitions.take_if(|count| !is_hashed_to(key, *count, partition)).is_some()
-        {
+        let (Some(key), Some(partition), Some(count)) = (&record.key, record.partition, self.partitions)
+        else {
+            return;
+        };
+        self.partitioners.retain(|partitioner| partitioner(key, count) == partition);
+        if self.partitioners.is_empty() {
+            self.partitions = None;
             print::note(
                 "warning: a record's partition is not the one that its key hashes to, so later records with \
-                 that key may go elsewhere; if the topic had another number of partitions, --repartition chooses them \
-                 by key, as Java's producer does",
+                 that key may go elsewhere; if the topic had another number of partitions, --repartition \
+                 chooses them by key, as Java's producer does",
             );
         }
     }
 }
 
-/// Whether the default partitioner of a common client puts a key into this partition.
-fn is_hashed_to(key: &[u8], partitions: NonZeroU32, partition: PartitionNumber) -> bool {
-    let of_librdkafka = crc32fast::hash(key) % partitions;
-    // sarama and kafka-go take the remainder of a signed FNV-1a hash.
-    let fnv =
+fn of_librdkafka(key: &[u8], partitions: NonZeroU32) -> PartitionNumber {
+    PartitionNumber(crc32fast::hash(key) % partitions)
+}
+
+/// sarama and kafka-go take the remainder of a signed FNV-1a hash.
+fn of_go_clients(key: &[u8], partitions: NonZeroU32) -> PartitionNumber {
+    let hash =
         key.iter().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193));
-    let of_go = fnv.cast_signed().unsigned_abs() % partitions;
-    partitioner::of_key(key, partitions) == partition || [of_librdkafka, of_go].contains(&partition.0)
+    PartitionNumber(hash.cast_signed().unsigned_abs() % partitions)
 }
