@@ -8,6 +8,7 @@ use crate::output::Output;
 use crate::registry::Source;
 use crate::{Result, reason};
 use apache_avro::Schema;
+use apache_avro::error::Details;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::{NamesRef, ResolvedSchema};
 use serde_json::json;
@@ -52,7 +53,11 @@ impl AvroSchema {
 
     pub(crate) fn decode(&self, mut payload: &[u8], output: &mut Output) -> Result<()> {
         let Reader { schema, names, datums } = self.0.borrow_dependent();
-        let value = datums.read_value(&mut payload).map_err(reason)?;
+        // Confluent's serializers write such a value without Avro's length.
+        if matches!(schema, Schema::Bytes) {
+            return json::write_bytes(payload, output);
+        }
+        let value = datums.read_value(&mut payload).map_err(explain)?;
         // Bytes that merely look framed would otherwise often pass for a record.
         if !payload.is_empty() {
             return Err("it has more bytes than its schema describes".to_owned());
@@ -69,6 +74,20 @@ fn reader_of(bundle: &Schema) -> Result<Reader<'_>> {
     let datums =
         GenericDatumReader::builder(schema).resolved_writer_schemata(resolved).build().map_err(reason)?;
     Ok(Reader { schema, names, datums })
+}
+
+/// The library's own text for its limits advises calling a function.
+fn explain(error: apache_avro::Error) -> String {
+    match error.details() {
+        Details::MemoryAllocation { .. } => format!(
+            "a length in it is wrong, or it needs more than {} MiB of memory",
+            RECORD_MEMORY_MAX >> 20
+        ),
+        Details::DecodeRecursionLimit { .. } => {
+            format!("the record is nested more than {DEPTH_MAX} levels deep")
+        }
+        _ => reason(error),
+    }
 }
 
 /// The library's limits and rules for names are global.

@@ -46,6 +46,8 @@ impl ProtobufSchema {
             let index = read_index(bytes).ok_or_else(unknown)?;
             let is_counted = |child: &MessageDescriptor| self.counts_map_entries || !child.is_map_entry();
             let child = message.child_messages().filter(is_counted).nth(index);
+            // Python's index counts them in any case.
+            let child = child.or_else(|| message.child_messages().nth(index));
             message = child.ok_or_else(unknown)?;
         }
         Ok(message)

@@ -58,6 +58,11 @@ pub(super) fn write(value: &Value, schema: &Schema, names: &NamesRef<'_>, out: &
     }
 }
 
+pub(super) fn write_bytes(bytes: &[u8], out: &mut Output) -> Result<()> {
+    out.check_fits(2 * bytes.len())?;
+    out.value(&json!({ "hex": flumen_model::hex::encode(bytes) }))
+}
+
 fn write_scalar(value: &Value, out: &mut Output) -> Result<()> {
     match value {
         Value::Null => out.raw("null"),
@@ -67,10 +72,7 @@ fn write_scalar(value: &Value, out: &mut Output) -> Result<()> {
         Value::Float(value) => out.float(*value),
         Value::Double(value) => out.float(*value),
         Value::String(text) | Value::Enum(_, text) => out.value(text),
-        Value::Bytes(bytes) | Value::Fixed(_, bytes) => {
-            out.check_fits(2 * bytes.len())?;
-            out.value(&json!({ "hex": flumen_model::hex::encode(bytes) }))
-        }
+        Value::Bytes(bytes) | Value::Fixed(_, bytes) => write_bytes(bytes, out),
         Value::Uuid(uuid) => out.value(&uuid.to_string()),
         Value::BigDecimal(decimal) => {
             let (unscaled, scale) = decimal.as_bigint_and_exponent();

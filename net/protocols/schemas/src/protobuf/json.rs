@@ -54,6 +54,12 @@ impl Writer<'_> {
     fn message(&mut self, message: &DynamicMessage, depth: usize) -> Result<()> {
         let depth = deeper(depth)?;
         let descriptor = message.descriptor();
+        // The library would turn a wrapped infinity into null.
+        if matches!(descriptor.full_name(), "google.protobuf.FloatValue" | "google.protobuf.DoubleValue")
+            && let Some(field) = descriptor.get_field(1)
+        {
+            return self.value(&message.get_field(&field), &field.kind(), depth);
+        }
         if let Some(json) = special_form(message) {
             return self.out.raw(&json);
         }

@@ -24,7 +24,8 @@ fn numbers_and_logical_types_are_exact() {
         (json!("long"), zigzag(i64::MIN), "-9223372036854775808"),
         (json!("float"), 0.1_f32.to_le_bytes().into(), "0.1"),
         (json!("double"), f64::NAN.to_le_bytes().into(), r#""NaN""#),
-        (json!("bytes"), sized(b"\0\xff"), r#"{"hex":"00ff"}"#),
+        (json!("bytes"), b"\x02A".into(), r#"{"hex":"0241"}"#),
+        (json!(["bytes"]), b"\0\x02A".into(), r#"{"hex":"41"}"#),
         (json!("string"), sized("\x1b\"ü\n".as_bytes()), r#""\u001b\"ü\n""#),
         (decimal.clone(), sized(&(-5_i8).to_be_bytes()), r#""-0.0005""#),
         (decimal, sized(&i128::MAX.to_be_bytes()), r#""17014118346046923173168730371588410.5727""#),
@@ -82,10 +83,10 @@ fn a_malformed_or_enormous_record_is_refused() {
     let cases = [
         (json!("string"), vec![20, b'a'], "failed to decode"),
         (json!("int"), vec![2, 2], "more bytes than its schema"),
-        (json!("bytes"), zigzag(1 << 40), "failed to decode"),
+        (json!("string"), zigzag(1 << 40), "a length in it is wrong"),
         (json!("bytes"), sized(&vec![0; 3 << 20]), "more than 4 MiB"),
-        (nulls, [zigzag(1_000_000_000), vec![0]].concat(), "failed to decode"),
-        (list.clone(), vec![2; 1_000_000], "failed to decode"),
+        (nulls, [zigzag(1_000_000_000), vec![0]].concat(), "more than 64 MiB"),
+        (list.clone(), vec![2; 1_000_000], "nested more than 128"),
         (record("Loop", &[("again", json!("Loop"))]), Vec::new(), "failed to decode"),
         (decimal, sized(&vec![1; 1 << 20]), "a decimal has more than"),
     ];

@@ -38,6 +38,16 @@ fn numbers_are_exact_and_defaults_show() {
 }
 
 #[test]
+fn a_wrapped_infinity_is_not_null() {
+    let mut site = site(
+        r#"import "google/protobuf/wrappers.proto"; message M { google.protobuf.FloatValue f = 1; }"#,
+        &[],
+    );
+    let wrapped = sized(1, &[&[0x0d][..], &f32::INFINITY.to_le_bytes()].concat());
+    assert_eq!(site.decode(&first(&[wrapped])).unwrap(), r#"{"f":"Infinity"}"#);
+}
+
+#[test]
 fn imports_that_clients_never_register_are_built_in_and_options_are_ignored() {
     let mut site = site(
         r#"import "google/protobuf/timestamp.proto"; import "google/type/money.proto"; import "google/type/date.proto";
@@ -71,7 +81,7 @@ fn the_indexes_select_a_nested_message_in_text_and_in_a_compiled_file() {
     let text = "syntax = \"proto3\"; message A {} message B { map<string, int32> m = 1; message C { int32 c = 1; } }";
     let compiled = BASE64_STANDARD.encode(protox_parse::parse("b.proto", text).unwrap().encode_to_vec());
     // Only the compiled file has the map's entry type, which comes first.
-    for (schema, index) in [(text, 0), (&compiled, 2)] {
+    for (schema, index) in [(text, 0), (text, 2), (&compiled, 2)] {
         let mut site = Site::with("PROTOBUF", schema, &[]);
         assert_eq!(site.decode(&[4, 2, index, 8, 5]).unwrap(), r#"{"c":5}"#);
         assert_eq!(site.decode(&[0]).unwrap(), "{}");
