@@ -216,9 +216,9 @@ impl<'a> BatchView<'a> {
     #[inline]
     pub fn max_timestamp(&self) -> UnixMillis {
         let declared = self.header.max_timestamp.get();
-        // With `LogAppendTime` the base timestamp is still the producer's. In a batch with gaps it may be
-        // that of a removed record, and the cleaner has set the max timestamp.
-        UnixMillis(if self.is_append_time() || self.has_gaps() {
+        // With `LogAppendTime` the base timestamp is still the producer's. In a rewritten batch it may be that
+        // of a removed record or Kafka's delete horizon, and the cleaner has set the max timestamp.
+        UnixMillis(if self.is_append_time() || self.is_rewritten() {
             declared
         } else {
             declared.max(self.header.base_timestamp.get())
@@ -261,7 +261,12 @@ impl<'a> BatchView<'a> {
 
     /// Whether compaction has changed the batch since it was produced.
     pub fn is_rewritten(&self) -> bool {
-        self.has_gaps() || self.attributes() & ATTRIBUTE_DELETE_HORIZON != 0
+        self.has_gaps() || self.has_delete_horizon()
+    }
+
+    /// Whether Kafka's cleaner has replaced the base timestamp with the time at which tombstones may go.
+    pub fn has_delete_horizon(&self) -> bool {
+        self.attributes() & ATTRIBUTE_DELETE_HORIZON != 0
     }
 
     /// The whole batch.

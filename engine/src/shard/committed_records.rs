@@ -49,8 +49,8 @@ impl<'a, B: IoBackend> CommittedRecords<'a, B> {
             for batch in runs.iter().flat_map(|run| Batches::new(run)) {
                 if !batch.is_control() {
                     let offset = batch.base_offset().max(from);
-                    let time =
-                        if batch.is_append_time() { batch.max_timestamp() } else { batch.base_timestamp() };
+                    let has_no_base = batch.is_append_time() || batch.has_delete_horizon();
+                    let time = if has_no_base { batch.max_timestamp() } else { batch.base_timestamp() };
                     known.set(Some((offset, time)));
                     return Ok((offset, Some(time)));
                 }

@@ -106,6 +106,15 @@ fn the_append_time_applies_to_every_record_and_the_checksum_is_updated() {
 }
 
 #[test]
+fn a_delete_horizon_is_not_the_timestamp_of_a_record() {
+    let batch = changed(|header| {
+        header.attributes = U16::new(ATTRIBUTE_DELETE_HORIZON);
+        header.max_timestamp = I64::new(99);
+    });
+    assert_eq!(BatchView::parse(&batch).unwrap().max_timestamp(), UnixMillis(99));
+}
+
+#[test]
 fn a_missing_max_timestamp_defaults_to_the_base_timestamp() {
     let batch = changed(|header| header.max_timestamp = I64::new(-1));
     assert_eq!(BatchView::parse(&batch).unwrap().max_timestamp(), UnixMillis(1_700_000_000_000));

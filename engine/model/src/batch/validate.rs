@@ -1,7 +1,7 @@
 //! Validation of a produced batch before the leader appends it: every check that Kafka makes without
 //! decompressing. It allocates only to build an error.
 
-use super::{ATTRIBUTE_DELETE_HORIZON, BatchView, invalid};
+use super::{BatchView, invalid};
 use crate::batch::Compression;
 use crate::error::{Code, Error, Result};
 use crate::ids::UnixMillis;
@@ -93,7 +93,7 @@ fn check_attributes(batch: &BatchView<'_>) -> Result<()> {
     if batch.is_control() {
         return Err(invalid("clients may not write control batches"));
     }
-    if batch.attributes() & ATTRIBUTE_DELETE_HORIZON != 0 {
+    if batch.has_delete_horizon() {
         return Err(invalid("clients may not set the delete horizon; only compaction does"));
     }
     if batch.is_append_time() {
