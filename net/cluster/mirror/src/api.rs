@@ -140,6 +140,8 @@ pub struct Verification {
     pub skipped: u64,
     /// What it could not compare, and why.
     pub not_compared: Vec<String>,
+    /// False from a controller before release 0.1.4, which compares less and does not say so.
+    pub lists_not_compared: bool,
     /// The partitions of the whole comparison.
     pub partitions: u64,
     /// The fraction of the comparison's partitions that is done, from 0 to 1.

@@ -5,7 +5,7 @@
 use super::offsets::{Depth, Outcome, QUIET_WITH_MEMBERS};
 use super::settings::while_mirrored;
 use super::status::{self, QUIET};
-use super::{Manager, refusal};
+use super::{LAST_LOOK_TIMEOUT, Manager, refusal};
 use crate::advice;
 use crate::api::Response;
 use flumen_engine::metadata::{LinkPhase, MirrorChange, MirrorLink, MirrorPhase, Topic};
@@ -90,6 +90,10 @@ pub(super) async fn dry_run<B: IoBackend>(manager: &Manager<B>, names: &[String]
             Err(error) => warnings.push(format!("failed to compare settings and rights: {}", error.message)),
         }
     }
+    // The topics that are promoted already have no other check. The blockers report a source that is down.
+    let _ = timeout(manager.context.backend(), LAST_LOOK_TIMEOUT, Box::pin(manager.late_writes.run(manager)))
+        .await;
+    warnings.extend(status::shortened(manager.late_writes.warnings()));
     Ok(Response { blockers, warnings, losses, ..Response::default() })
 }
 

@@ -69,7 +69,7 @@ pub(super) async fn step<B: IoBackend>(
     manager.check_has_topics(names)?;
     let context = &manager.context;
     let mirror = manager.mirror()?;
-    let mut result = Verification::default();
+    let mut result = Verification { lists_not_compared: true, ..Verification::default() };
     if mirror.phase == MirrorPhase::Paused {
         return Err(refusal(status::paused(&mirror.name)));
     }
@@ -153,7 +153,7 @@ async fn compare_partition<B: IoBackend>(
         None => {
             let Bounds { compared, difference, not_compared } = Box::pin(compare_bounds(pair)).await?;
             result.differences.extend(difference.map(named));
-            result.not_compared.extend(not_compared.map(named));
+            result.not_compared.extend(not_compared.into_iter().map(named));
             [compared.start.0, compared.start.0, compared.end.0]
         }
     };
@@ -182,6 +182,7 @@ async fn compare_partition<B: IoBackend>(
         // Only the first record that differs is reported.
         if let Some(difference) = compared.difference {
             result.differences.push(named(difference));
+            result.not_compared.push(named("the records after its first difference".to_owned()));
             return Ok(());
         }
         next = compared.next.0;
@@ -203,7 +204,7 @@ struct Bounds {
     /// The offsets whose records are compared. The end is fixed, so a busy mirror's lag is no difference.
     compared: Range<Offset>,
     difference: Option<String>,
-    not_compared: Option<String>,
+    not_compared: Vec<String>,
 }
 
 async fn compare_bounds<B: IoBackend>(pair: &PartitionPair<'_, B>) -> Result<Bounds> {
@@ -219,7 +220,7 @@ async fn compare_bounds<B: IoBackend>(pair: &PartitionPair<'_, B>) -> Result<Bou
         let difference = (end != promoted)
             .then(|| format!("it was promoted at offset {promoted}, but the source ends at {end}"));
         let compared = source_start.max(local.log_start)..stable.min(promoted);
-        return Ok(Bounds { compared, difference, not_compared: None });
+        return Ok(Bounds { compared, difference, not_compared: Vec::new() });
     }
     let is_longer = local.end > end;
     let deadline = context.now().plus(CATCH_UP_TIME);
@@ -241,10 +242,13 @@ async fn compare_bounds<B: IoBackend>(pair: &PartitionPair<'_, B>) -> Result<Bou
         if local.log_start == later { (Side::Here, "here") } else { (Side::Source, "at the source") };
     let retention = pair.retention(side);
     let start = if matches!(retention, Retention::Size | Retention::Consumed) { later } else { earlier };
-    let not_compared = (retention == Retention::Size && earlier < later).then(|| {
+    let by_size = (retention == Retention::Size && earlier < later).then(|| {
         format!(
             "the offsets from {earlier} to before {later}, which retention.bytes may have deleted {place}"
         )
     });
+    let in_transaction = (stable < end)
+        .then(|| format!("the records from offset {stable} on, because a transaction is open at the source"));
+    let not_compared = by_size.into_iter().chain(in_transaction).collect();
     Ok(Bounds { compared: start..stable.min(local.end), difference, not_compared })
 }

@@ -111,6 +111,16 @@ impl Selection {
             outcome.set(GroupState::Behind);
             outcome.unsettled.insert(topic.name.to_string());
         }
+        if let Some(report) =
+            report.filter(|report| offset > report.end && report.source_end == Some(report.end))
+            && outcome.status.notes.is_empty()
+            && round.is_complete
+        {
+            outcome.note(format!(
+                "its offset {offset} in {}/{} is beyond the end that the source has reported, so it is {} here",
+                topic.name, partition.number, report.end
+            ));
+        }
         self.offsets.extend(report.map(|report| {
             let offset = offset.min(report.end);
             let metadata = metadata.into();

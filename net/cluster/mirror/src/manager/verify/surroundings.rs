@@ -76,9 +76,13 @@ async fn compare_settings<B: IoBackend>(
         for (key, value) in
             theirs.since(&own).0.pairs().filter(|(key, _)| unexpected.pairs().any(|(other, _)| other == *key))
         {
+            // A default with the source's value is no difference.
+            let effective = own.effective(context.shard.limits());
             let here =
-                own.pairs().find(|(other, _)| *other == key).map_or("unset".to_owned(), |(_, value)| value);
-            differences.push(format!("{}: {key} is {here} here, and {value} at the source", names[at]));
+                effective.iter().find(|setting| setting.key == key).map_or("unset", |setting| &setting.value);
+            if here != value {
+                differences.push(format!("{}: {key} is {here} here, and {value} at the source", names[at]));
+            }
         }
     };
     client.settings(ResourceKind::Topic, &names, compare).await?;

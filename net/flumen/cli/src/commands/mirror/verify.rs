@@ -15,6 +15,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Without a terminal, the progress is a line at this interval.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
+const OLD_CONTROLLER: &str =
+    "deleted records, compacted keys, replicas and ACLs, because the controller is older than release 0.1.4";
 
 #[derive(Default, Serialize)]
 struct Summary {
@@ -59,6 +61,9 @@ pub(super) fn run(
         let operation =
             Operation::Verify { name: name.to_owned(), topics: topics.to_vec(), from: from.clone() };
         let step = run_step(client, &operation, from.is_some()).inspect_err(|_| bar.finish_and_clear())?;
+        if from.is_none() && !step.lists_not_compared {
+            summary.not_compared.push(OLD_CONTROLLER.to_owned());
+        }
         summary.partitions = step.partitions;
         from = step.next;
         summary.records += step.records;

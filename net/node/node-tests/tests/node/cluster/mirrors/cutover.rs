@@ -277,6 +277,7 @@ fn a_late_record_in_a_partition_that_the_source_has_gained_gets_a_warning() {
         sites.log(1).write(&["late", "later"]);
         sites.wait(30).await;
         assert!(sites.status().await.warnings.concat().contains("2 records beyond the promotion"));
+        assert!(sites.check_promotion().await.warnings.concat().contains("2 records beyond the promotion"));
     });
 }
 

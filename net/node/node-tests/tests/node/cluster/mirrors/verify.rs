@@ -96,6 +96,17 @@ fn records_that_either_side_has_deleted_before_their_time_are_a_difference() {
 }
 
 #[test]
+fn the_dry_run_names_a_committed_offset_beyond_the_end_of_the_source() {
+    with_kafka(|sites| async move {
+        sites.log(0).write(&["a", "b"]);
+        sites.kafka.borrow_mut().committed = 50;
+        sites.create().await;
+        let warnings = sites.check_promotion().await.warnings.concat();
+        assert!(warnings.contains("its offset 50 in t/0 is beyond the end"), "{warnings}");
+    });
+}
+
+#[test]
 fn a_key_whose_deletion_the_copy_has_missed_is_a_difference_but_compaction_is_none() {
     with_kafka(|sites| async move {
         sites.kafka.borrow_mut().settings.insert("cleanup.policy", "compact");
