@@ -246,8 +246,10 @@ impl Draft {
                 "topics now keep their records forever; set retention.ms where they should not",
             );
         }
-        if key == "topic.cleanup.policy" {
-            self.values.remove("topic.retention.bytes");
+        if key == "topic.cleanup.policy" && self.values.remove("topic.retention.bytes").is_some() {
+            let text =
+                "log.retention.bytes is left out, because it would delete from topics that Kafka compacts";
+            self.note(NoteKind::Step, name, text);
         }
     }
 
