@@ -101,6 +101,10 @@ impl<B: IoBackend> GroupCoordinator<B> {
                 let groups = request.groups.iter().map(|group| self.describe_share_group(group, now.mono));
                 Response::DescribeShareGroups(groups.collect())
             }
+            Request::ShareMemberLiveness(request) => {
+                let alive_for = self.shares.members.borrow().alive_for(&request, now.mono);
+                Response::ShareMemberLiveness(alive_for.as_millis() as u64)
+            }
             Request::AlterShareGroup(request) => {
                 Response::AlterShareGroup(self.alter_share_group(request).await?)
             }

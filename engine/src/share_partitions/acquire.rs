@@ -397,6 +397,29 @@ impl<B: IoBackend> SharePartitions<B> {
         Ok(())
     }
 
+    /// Lets a connection's locks in an ordered queue last for `by` from now, but no longer than `held_max` from
+    /// their delivery. Returns whether the connection holds any.
+    ///
+    /// # Errors
+    /// [`Code::NotLeader`], if this replica does not lead.
+    pub fn extend_locks(
+        &self,
+        partition: &Partition<B>,
+        connection: u64,
+        by: Duration,
+        held_max: Duration,
+    ) -> Result<bool> {
+        let names = partition.share_names();
+        let Some(share) = names.iter().find(|share| self.is_ordered(partition, share)) else {
+            return Ok(false);
+        };
+        let now = self.delivery_time();
+        let holds_locks = partition.with_acquisitions(share, now, |acquisitions, _, _| {
+            acquisitions.extend_locks(connection, now.mono.plus(by), held_max)
+        })?;
+        Ok(holds_locks == Some(true))
+    }
+
     /// A share group's record counts by state, and its first unacknowledged offset; `None` while its start
     /// offset is unknown.
     ///

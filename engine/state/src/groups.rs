@@ -38,5 +38,5 @@ pub use requests::{
 };
 pub use share_group::{
     AlterShareGroup, DescribeShareGroups, SHARE, SHARE_SETTINGS, ShareChange, ShareGroup,
-    ShareGroupDescription, ShareHeartbeat, ShareMembers, ShareSetting,
+    ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMembers, ShareSetting,
 };

@@ -17,6 +17,7 @@ mod framing;
 mod handlers;
 mod isolation;
 mod leader_hints;
+mod lock_keeper;
 mod login;
 mod protocol;
 mod replica_selector;

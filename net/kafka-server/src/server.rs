@@ -7,6 +7,7 @@ use crate::consumer_counts::ConsumerCounts;
 use crate::failover::{CutOff, Outage};
 use crate::fetch_session::FetchSession;
 use crate::handlers::ProduceState;
+use crate::lock_keeper::LockKeeper;
 use crate::spares::Spares;
 use flumen_access::QuotaBuckets;
 use flumen_connection::{Connections, SWEEP_INTERVAL, Transport};
@@ -39,6 +40,7 @@ pub struct Server<B: IoBackend> {
     pub(crate) connections: Connections<Connection<B>>,
     pub(crate) outage: RefCell<Outage>,
     pub(crate) cut_off: RefCell<CutOff>,
+    pub(crate) lock_keeper: Rc<LockKeeper<B>>,
 }
 
 impl<B: IoBackend> Server<B> {
@@ -53,6 +55,7 @@ impl<B: IoBackend> Server<B> {
     ) -> Rc<Server<B>> {
         let budgets = Budgets::new(shard.limits());
         Rc::new(Server {
+            lock_keeper: LockKeeper::new(shard.backend().clone(), router.clone()),
             router,
             shard,
             send: Box::new(send),

@@ -2,6 +2,7 @@
 //! acquired records. A session ends with its connection. No I/O.
 
 use crate::KafkaResult;
+use crate::lock_keeper::HeldJobs;
 use crate::worker_pace::WorkerPace;
 use flumen_engine::groups::ShareGroup;
 use flumen_engine::shares::{AcknowledgeType, Holder, Member};
@@ -52,6 +53,8 @@ pub(crate) struct ShareSession {
     pub(crate) lock_ms: i32,
     /// It limits the fetches from an ordered queue.
     pub(crate) pace: WorkerPace,
+    /// What the lock keeper needs, while the member holds jobs of an ordered queue.
+    pub(crate) held: Option<HeldJobs>,
 }
 
 impl ShareSessions {
@@ -137,6 +140,7 @@ impl ShareSession {
             isolation_valid_until: Mono::default(),
             lock_ms: 0,
             pace: WorkerPace::default(),
+            held: None,
         }
     }
 
@@ -146,7 +150,7 @@ impl ShareSession {
             + PARTITION_BYTES
                 * (self.partitions.len()
                     + self.started.len()
-                    + self.acquired_from.len()
+                    + 3 * self.acquired_from.len()
                     + 3 * self.group.topics.len())
     }
 

@@ -11,6 +11,8 @@ use std::time::Duration;
 const LOCK_DIVISOR: u32 = 4;
 /// It gets at most this many times the jobs from which its pace is known.
 const GROWTH: u64 = 4;
+/// A worker's time for several jobs ends here, like Kafka's default `max.poll.interval.ms`.
+const TIME_FOR_JOBS_MAX: Duration = Duration::from_secs(300);
 
 /// The measured pace of one share session.
 #[derive(Debug)]
@@ -56,6 +58,20 @@ impl WorkerPace {
         let per_job = now.since(self.busy_since).as_nanos() / u128::from(self.finished);
         let fitting = ((lock / LOCK_DIVISOR).as_nanos() / per_job.max(1)) as u64;
         self.allowed = fitting.min(self.allowed.max(GROWTH * self.finished));
+    }
+
+    pub(crate) fn holds_jobs(&self) -> bool {
+        self.held > 0
+    }
+
+    /// How long the worker may need for its jobs, if each is shorter than its lock. It may hold as many from each
+    /// of `brokers` nodes.
+    pub(crate) fn time_for_jobs(&self, lock: Duration, brokers: u32) -> Duration {
+        if self.renews {
+            return lock;
+        }
+        let jobs = u32::try_from(self.held + self.finished).unwrap_or(u32::MAX).saturating_mul(brokers);
+        lock.saturating_mul(jobs).min(TIME_FOR_JOBS_MAX).max(lock)
     }
 
     /// A worker that renews its locks may run long jobs in parallel, so it gets what it requests.

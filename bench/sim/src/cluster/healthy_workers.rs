@@ -11,7 +11,10 @@ use flumen_client::core::acknowledger::Acknowledger;
 use flumen_client::core::worker::WorkerEngine;
 use flumen_io::{IoBackend, Mono};
 use flumen_kafka::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
-use flumen_kafka::messages::{GroupId, ShareFetchRequest, ShareFetchResponse};
+use flumen_kafka::messages::{
+    GroupId, ShareFetchRequest, ShareFetchResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    TopicName,
+};
 use flumen_kafka::{Api, StrBytes, codes};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{TopicId, UnixMillis};
@@ -28,6 +31,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A Kafka worker that gets a job of every key cannot finish them within their lock.
 const KEYS: u64 = 24;
 const KAFKA_JOB_TIME: Duration = Duration::from_millis(250);
+/// The jobs of some fetches take this long, so the measured pace is wrong for them.
+const SLOW_JOB_TIME: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const JOBS: u64 = 4 * KEYS;
 /// KIP-932's acknowledgement type.
 const ACCEPT: i8 = 1;
@@ -111,8 +117,10 @@ impl HealthyWorkers {
     }
 
     /// A share consumer with librdkafka's defaults: it requests 500 jobs, runs them one at a time, and accepts
-    /// them with its next fetch.
+    /// them with its next fetch. Sometimes its jobs become slower, or it loses the connection of its session.
     async fn work_without_renewals(self: Rc<Self>, number: u32) {
+        let mut rng = rng::stream(self.context.plan.seed, 0x7300 + u64::from(number));
+        let heartbeats = self.context.backend.spawn(self.clone().send_heartbeats(number));
         let mut client = partition_client(&self.context);
         let mut epoch = 0;
         let mut finished: Vec<AcknowledgementBatch> = Vec::new();
@@ -136,10 +144,15 @@ impl HealthyWorkers {
                 continue;
             };
             epoch += 1;
+            let job_time = if rng.one_in(4) { SLOW_JOB_TIME } else { KAFKA_JOB_TIME };
+            if rng.one_in(6) {
+                epoch = 0;
+                client.disconnect();
+            }
 
             for acquired in part.acquired_records {
                 for offset in acquired.first_offset..=acquired.last_offset {
-                    self.run_jobs(&[offset as u64], KAFKA_JOB_TIME).await;
+                    self.run_jobs(&[offset as u64], job_time).await;
                 }
                 finished.push(
                     AcknowledgementBatch::default()
@@ -147,6 +160,30 @@ impl HealthyWorkers {
                         .with_last_offset(acquired.last_offset)
                         .with_acknowledge_types(vec![ACCEPT]),
                 );
+            }
+            // A new session cannot acknowledge the jobs of an earlier one.
+            if epoch == 0 {
+                finished.clear();
+            }
+        }
+        heartbeats.await;
+    }
+
+    async fn send_heartbeats(self: Rc<Self>, number: u32) {
+        let mut client = partition_client(&self.context);
+        // Joining again is a valid heartbeat too.
+        let request = ShareGroupHeartbeatRequest::default()
+            .with_group_id(GroupId(StrBytes::from_static_str(TOPIC)))
+            .with_member_id(format!("healthy-{number}").into())
+            .with_subscribed_topic_names(Some(vec![TopicName(StrBytes::from_static_str(TOPIC))]));
+        while !self.is_over.get() {
+            let response: Option<ShareGroupHeartbeatResponse> =
+                client.request(Api::ShareGroupHeartbeat, &request).await;
+            match response {
+                Some(response) if response.error_code == codes::NONE => {
+                    self.context.backend.sleep(HEARTBEAT_INTERVAL).await;
+                }
+                _ => client.find_leader().await,
             }
         }
     }

@@ -6,6 +6,7 @@ use super::consumer::Assigned;
 use super::consumer_settings::ConsumerSettings;
 use super::share_group::{
     AlterShareGroup, DescribeShareGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat,
+    ShareMemberLiveness,
 };
 use crate::offsets::{Entry, OffsetAndMetadata, Protocol};
 use bytes::Bytes;
@@ -518,6 +519,7 @@ requests! {
     ShareHeartbeat -> HeartbeatResponse;
     DescribeShareGroups -> Vec<Result<ShareGroupDescription>>;
     AlterShareGroup -> ShareGroup;
+    ShareMemberLiveness -> u64;
     ClearOffsets -> ();
     AlterGroupSettings -> ();
     ListGroupSettings -> Vec<(String, ConsumerSettings)>;

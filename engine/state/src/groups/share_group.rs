@@ -47,6 +47,16 @@ pub struct DescribeShareGroups {
     pub groups: Vec<String>,
 }
 
+/// Requests for how many more milliseconds a member counts as alive without another heartbeat. It is 0 for an
+/// unknown member.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct ShareMemberLiveness {
+    /// The group's id.
+    pub group: String,
+    /// The member's id.
+    pub member: String,
+}
+
 /// The description of a share group.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShareGroupDescription {

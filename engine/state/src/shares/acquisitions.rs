@@ -160,6 +160,8 @@ pub struct Acquisitions {
     /// delivery count.
     unread: OffsetRanges,
     inherited: InheritedLocks,
+    /// The Kafka sessions whose locks the node has extended. Some may hold none any more.
+    extended: Vec<Holder>,
     /// The unfinished records whose last delivery ended without an acknowledgement, as when a worker crashes.
     abandoned: OffsetRanges,
     /// False while workers may hold jobs from before the queue replicated its locks.
@@ -191,6 +193,7 @@ impl Acquisitions {
             index: None,
             unread,
             inherited,
+            extended: Vec::new(),
             abandoned: OffsetRanges::default(),
             has_replicated_locks: false,
         };

@@ -270,6 +270,7 @@ kinds! {
     113 StoreFinishedJobs;
     115 CloseShareSession;
     116 DescribeDelivery;
+    117 ExtendLocks;
     Groups {
         64 JoinGroup;
         65 SyncGroup;
@@ -291,6 +292,7 @@ kinds! {
         81 AlterGroupSettings;
         82 ListGroupSettings;
         83 AuthenticatedHeartbeat;
+        84 ShareMemberLiveness;
     }
 }
 

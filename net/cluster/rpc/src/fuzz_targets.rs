@@ -47,7 +47,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         FetchStableOffsets HoldMarkers ReleaseMarkers CommittedEnds DescribeDrive DescribeHealth HoldRecords
         DescribeCopies CheckSource MirrorAdmin CheckStore DescribeTiers CountJobs RunTierTask DescribeGaps
         PreviewRetention
-        ScanJobs ReadFinishedJobs StoreFinishedJobs CloseShareSession DescribeDelivery
+        ScanJobs ReadFinishedJobs StoreFinishedJobs CloseShareSession DescribeDelivery ExtendLocks
     });
     samples
 }

@@ -500,6 +500,7 @@ fn is_idempotent(request: &AnyRequest) -> bool {
                 | AnyGroupRequest::DescribeConsumerGroups(_)
                 | AnyGroupRequest::DescribeShareGroups(_)
                 | AnyGroupRequest::AlterShareGroup(_)
+                | AnyGroupRequest::ShareMemberLiveness(_)
                 | AnyGroupRequest::ListGroupSettings(_)
                 | AnyGroupRequest::AlterGroupSettings(_)
         ),

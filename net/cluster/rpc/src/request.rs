@@ -19,7 +19,8 @@ use crate::queue::{
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ResetShared,
+    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ExtendLocks,
+    ResetShared,
 };
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
@@ -389,6 +390,7 @@ requests! {
     Acknowledge(Acknowledge) -> ();
     LeaveQueue(LeaveQueue) -> ();
     CloseShareSession(CloseShareSession) -> ();
+    ExtendLocks(ExtendLocks) -> bool;
     CountQueues(CountQueues) -> Vec<Result<QueueStatus>>;
     AcquireShared(AcquireShared) -> AcquireOutcome;
     AcknowledgeShared(AcknowledgeShared) -> ();

@@ -54,6 +54,19 @@ pub struct CloseShareSession {
     pub connection: u64,
 }
 
+/// Extends a share session's locks in an ordered queue. The response is whether the session holds any.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct ExtendLocks {
+    /// The partition.
+    pub raft_group: RaftGroupId,
+    /// The session's connection.
+    pub connection: u64,
+    /// The locks last for this long from now.
+    pub by_ms: u64,
+    /// No lock is extended beyond this time after its job's delivery.
+    pub held_ms_max: u64,
+}
+
 /// Requests a share group's status in partitions; `None` where the group has not started.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct CountShared {

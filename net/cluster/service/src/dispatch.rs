@@ -82,6 +82,7 @@ dispatch! {
         Acknowledge => acknowledge,
         LeaveQueue => leave_queue,
         CloseShareSession => close_share_session,
+        ExtendLocks => extend_locks,
         AcknowledgeShared => acknowledge_shared,
         ReplicaReport => replica_report,
         ElectPreferred => elect,

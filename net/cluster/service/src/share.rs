@@ -11,10 +11,11 @@ use flumen_io::IoBackend;
 use flumen_model::Result;
 use flumen_rpc::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, ChangeMetadata, CloseShareSession, CountShared,
-    QueueStatus, ResetShared, single_result,
+    ExtendLocks, QueueStatus, ResetShared, single_result,
 };
 use std::future::Future;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// The number of partitions for which one request has a command in flight. They share journal writes.
 const CONCURRENCY_MAX: usize = 256;
@@ -70,6 +71,13 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn close_share_session(self: Rc<Self>, request: CloseShareSession) -> Result<()> {
         let partition = self.partition(request.raft_group, None)?;
         self.shard.jobs().shares.leave_queue(&partition, request.connection, false).await
+    }
+
+    pub(crate) async fn extend_locks(self: Rc<Self>, request: ExtendLocks) -> Result<bool> {
+        let partition = self.partition(request.raft_group, None)?;
+        let by = Duration::from_millis(request.by_ms);
+        let held_max = Duration::from_millis(request.held_ms_max);
+        self.shard.jobs().shares.extend_locks(&partition, request.connection, by, held_max)
     }
 
     pub(crate) async fn count_shared(

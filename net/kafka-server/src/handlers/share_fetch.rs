@@ -2,6 +2,7 @@
 //! records. The partitions hold all delivery state, as they do for native queue workers.
 
 mod added;
+mod held_jobs;
 pub(super) mod isolation;
 mod other_leaders;
 
@@ -88,6 +89,9 @@ async fn in_session<B: IoBackend>(
         return Err(codes::SHARE_SESSION_LIMIT_REACHED);
     }
     let mut reply = acknowledge(context, api, &request, &mut session).await;
+    if !session.pace.holds_jobs() {
+        held_jobs::forget(context, &mut session);
+    }
     if request.epoch == FINAL_EPOCH {
         close_share_session(context, session).await;
         return Ok(reply);
@@ -164,7 +168,8 @@ fn release<B: IoBackend>(
 }
 
 /// Releases the records of a member that says it has finished.
-async fn close_share_session<B: IoBackend>(context: &RequestContext<B>, session: ShareSession) {
+async fn close_share_session<B: IoBackend>(context: &RequestContext<B>, mut session: ShareSession) {
+    held_jobs::forget(context, &mut session);
     for (shard, raft_group) in session.acquired_from {
         let close = CloseShareSession { raft_group, connection: session.holder.connection };
         // If this request fails, the acquisition locks expire soon anyway.
@@ -173,7 +178,8 @@ async fn close_share_session<B: IoBackend>(context: &RequestContext<B>, session:
 }
 
 /// Releases the records of a member that may still be running them, in an ordered queue after a grace period.
-pub(crate) async fn end_share_session<B: IoBackend>(context: &RequestContext<B>, session: ShareSession) {
+pub(crate) async fn end_share_session<B: IoBackend>(context: &RequestContext<B>, mut session: ShareSession) {
+    held_jobs::keep_after_disconnect(context, &mut session);
     for (shard, raft_group) in session.acquired_from {
         if context.shard().jobs().shares.keeps_locks(raft_group) {
             continue;
@@ -298,6 +304,7 @@ async fn acquire<B: IoBackend>(
         context.metrics().error_sent(&error);
         reply.part(names[&raft_group]).fetched = refusal(Api::ShareFetch, &error);
     }
+    let has_jobs = !found.acquired.is_empty();
     for AcquiredRecords { raft_group, acquired, records } in found.acquired {
         session.acquired_from.extend(locate_share_partition(context, names[&raft_group]));
         let part = reply.part(names[&raft_group]);
@@ -307,6 +314,9 @@ async fn acquire<B: IoBackend>(
         session.pace.record_sent(count, session.lock(), context.server.backend().now());
         context.traffic.sent(context.shard(), raft_group, Traffic::acquired(&records, count));
         part.records = records;
+    }
+    if is_ordered && has_jobs {
+        held_jobs::keep(context, request, session);
     }
     // Back off here, because clients retry immediately after any error.
     if sessions.last_fetch_failed.replace(is_refused) && is_refused {

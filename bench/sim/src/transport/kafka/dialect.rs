@@ -14,7 +14,7 @@ pub enum Dialect {
 }
 
 /// The APIs in use, with the versions of librdkafka and of the Java client.
-const VERSIONS: [(Api, i16, i16); 23] = [
+const VERSIONS: [(Api, i16, i16); 24] = [
     (Api::Produce, 7, 13),
     (Api::Fetch, 11, 18),
     (Api::ListOffsets, 7, 10),
@@ -37,6 +37,7 @@ const VERSIONS: [(Api, i16, i16); 23] = [
     (Api::DeleteRecords, 1, 2),
     (Api::IncrementalAlterConfigs, 1, 1),
     // The first version that each client supported.
+    (Api::ShareGroupHeartbeat, 1, 1),
     (Api::ShareFetch, 1, 1),
     (Api::ShareAcknowledge, 1, 1),
 ];

@@ -1,7 +1,7 @@
 //! The members of all share groups and their assignments. Assignments fence nothing, so none of this is
 //! durable: a new coordinator starts empty, and members rejoin after their next heartbeat.
 
-use super::{ShareGroup, ShareHeartbeat};
+use super::{ShareGroup, ShareHeartbeat, ShareMemberLiveness};
 use crate::groups::classic_group::unknown_member;
 use crate::groups::coordinator::in_group;
 use crate::groups::events::{GroupEvent, MembershipChanges, ShareMembership};
@@ -21,6 +21,9 @@ const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
 /// How often sessions are checked for expiry, and membership changes are reported.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// A member counts as alive for this long after a heartbeat, or until its next one is `HEARTBEAT_DELAY` late.
+const ALIVE_MIN: Duration = Duration::from_secs(5);
+const HEARTBEAT_DELAY: Duration = Duration::from_secs(3);
 /// The fixed memory cost of a member, and of each of its topics, excluding strings.
 const MEMBER_BYTES: usize = 200;
 const TOPIC_BYTES: usize = 80;
@@ -44,6 +47,8 @@ struct Member {
     /// The group epoch and metadata version that the stripes were computed for.
     as_of: (i32, u64),
     session_deadline: Mono,
+    /// Much earlier than the session's deadline, because locks depend on it.
+    alive_until: Mono,
     bytes: u64,
 }
 
@@ -216,12 +221,16 @@ impl ShareMembers {
         member.session_deadline = now.plus(millis(stored.session_ms()));
         // An older epoch means that a response was lost.
         let sends_assignment = request.epoch != member.epoch || request.topics.is_some();
-        let heartbeat_interval_ms =
-            self.count.saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS).max(CONSUMER_HEARTBEAT_MS.0);
+        let heartbeat_interval_ms = self
+            .count
+            .saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS)
+            .max(CONSUMER_HEARTBEAT_MS.0)
+            .min(stored.heartbeat_ms_max());
+        member.alive_until = now.plus(ALIVE_MIN.max(millis(heartbeat_interval_ms) + HEARTBEAT_DELAY));
         Ok(HeartbeatResponse {
             member: id.into(),
             epoch: member.epoch,
-            heartbeat_interval_ms: heartbeat_interval_ms.min(stored.heartbeat_ms_max()),
+            heartbeat_interval_ms,
             assigned: sends_assignment.then(|| member.assigned()),
         })
     }
@@ -260,6 +269,13 @@ impl ShareMembers {
         }
         group.unreported.joined += usize::from(before.is_none());
         Ok(())
+    }
+
+    /// For how long a member counts as alive without another heartbeat.
+    pub fn alive_for(&self, request: &ShareMemberLiveness, now: Mono) -> Duration {
+        let group = self.groups.get(request.group.as_str());
+        let member = group.and_then(|group| group.members.get(request.member.as_str()));
+        member.map_or(Duration::ZERO, |member| member.alive_until.since(now))
     }
 
     /// Whether a group has members.

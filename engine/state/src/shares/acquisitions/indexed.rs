@@ -4,7 +4,7 @@
 //! offset without a job, which the leader acknowledges itself. A free slot beyond that end is a job that this
 //! leader has yet to read.
 
-use super::locks::running_below;
+use super::locks::{extended_for, running_below};
 use super::{
     ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, InheritedLocks, PartitionBounds, Slot,
     not_acquired,
@@ -98,6 +98,7 @@ impl Acquisitions {
             unread: &mut self.unread,
             next: &mut self.next,
             inherited: &mut self.inherited,
+            extended: &self.extended,
             resumed: None,
             delayed_from,
             bounds,
@@ -191,6 +192,7 @@ pub struct IndexedJobs<'a> {
     unread: &'a mut OffsetRanges,
     next: &'a mut Offset,
     inherited: &'a mut InheritedLocks,
+    extended: &'a [Holder],
     /// The member whose inherited jobs take the place of the ready ones.
     resumed: Option<Holder>,
     /// The first record that `queue.delay.ms` holds, or the end of the log.
@@ -300,8 +302,8 @@ impl IndexedJobs<'_> {
         states
     }
 
-    /// Lets a Kafka member first get the jobs again that it holds from an earlier leader. Kafka's clients
-    /// drop the acknowledgements of those, so their keys would wait until the locks expire. No other worker
+    /// Lets a Kafka member first get the jobs again that it holds from an earlier leader or connection.
+    /// Kafka's clients drop the acknowledgements of those, so their keys would wait until the locks expire. No other worker
     /// may have them, because the member may still be running them.
     pub fn resume(&mut self, member: Option<Holder>) {
         self.resumed = member.filter(|member| self.inherited_by(*member).next().is_some());
@@ -313,8 +315,11 @@ impl IndexedJobs<'_> {
     }
 
     fn inherited_by(&self, member: Holder) -> impl Iterator<Item = Offset> {
-        self.inherited
-            .of_earlier_session(member)
+        // One source at a time, which keeps the offsets ascending.
+        let mut inherited = self.inherited.of_earlier_session(member).peekable();
+        let extended = inherited.peek().is_none().then(|| extended_for(self.slots, self.extended, member));
+        inherited
+            .chain(extended.into_iter().flatten())
             .filter(|offset| *offset >= self.bounds.log_start && self.index.active().contains_key(offset))
     }
 

@@ -5,6 +5,7 @@ use super::{AT_ONCE, Acquired, Acquisitions, Holder, Slot, not_acquired};
 use crate::shares::{Ledger, RecordState};
 use flumen_model::{Mono, Offset, Result};
 use rangemap::RangeMap;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -61,6 +62,20 @@ impl InheritedLocks {
     }
 }
 
+/// The jobs that a member holds in another session, if the node has extended that session's locks.
+pub(super) fn extended_for<'a>(
+    slots: &'a RangeMap<Offset, Slot>,
+    extended: &[Holder],
+    member: Holder,
+) -> impl Iterator<Item = Offset> + use<'a> {
+    let is_earlier = move |holder: &Holder| holder.member == member.member && *holder != member;
+    // The check saves a scan of the slots in almost every request.
+    let candidates = extended.iter().any(is_earlier).then(|| slots.iter()).into_iter().flatten();
+    let own = candidates
+        .filter(move |(_, slot)| matches!(slot, Slot::Acquired { holder, .. } if is_earlier(holder)));
+    own.flat_map(|(range, _)| (range.start.0..range.end.0).map(Offset))
+}
+
 /// The acquired ranges that begin below an offset.
 pub(super) fn running_below(
     slots: &RangeMap<Offset, Slot>,
@@ -100,6 +115,26 @@ impl Acquisitions {
             }
         }
         self.slots.extend(shortened);
+    }
+
+    /// Lets a connection's locks last until `to`, but no longer than `held_max` from their delivery. Returns
+    /// whether the connection holds any.
+    pub fn extend_locks(&mut self, connection: u64, to: Mono, held_max: Duration) -> bool {
+        let mut extended = Vec::new();
+        let mut holders = BTreeMap::new();
+        for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
+            let Slot::Acquired { holder, since, until, .. } = &mut slot else { continue };
+            holders.insert(holder.connection, *holder);
+            if holder.connection == connection {
+                *until = to.min(since.plus(held_max)).max(*until);
+                extended.push((range.clone(), slot));
+            }
+        }
+        self.slots.extend(extended);
+        self.extended
+            .retain(|known| known.connection != connection && holders.contains_key(&known.connection));
+        self.extended.extend(holders.get(&connection));
+        holders.contains_key(&connection)
     }
 
     /// The states that replicate the locks from before the queue had its order; `None` once they are

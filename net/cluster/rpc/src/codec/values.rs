@@ -25,7 +25,8 @@ use crate::request::{
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ResetShared,
+    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ExtendLocks,
+    ResetShared,
 };
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
@@ -36,7 +37,7 @@ use flumen_engine::groups::{
     DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
     GroupDescription, GroupListing, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, LeaveGroup,
     ListConsumerGroups, ListGroupSettings, ListGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat,
-    SyncGroup, SyncResponse,
+    ShareMemberLiveness, SyncGroup, SyncResponse,
 };
 use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
@@ -118,6 +119,7 @@ archived! {
     ReleaseMarkers,
     DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
     ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs, CloseShareSession, DescribeDelivery,
+    ExtendLocks, ShareMemberLiveness,
     // Responses.
     JobPage, FinishedPage, (u64, u64),
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,

@@ -23,7 +23,8 @@ use crate::request::{
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ResetShared,
+    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ExtendLocks,
+    ResetShared,
 };
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
@@ -35,7 +36,7 @@ use flumen_engine::groups::{
     DescribeGroups, DescribeShareGroups, FetchOffsets, GroupDescription, GroupListing, GroupStatus,
     Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, Joined, JoinedMember, LeaveGroup, LeavingMember,
     ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription, Protocol, ShareChange, ShareGroup,
-    ShareGroupDescription, ShareHeartbeat, SyncGroup, SyncResponse, TopicOffsets,
+    ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, SyncGroup, SyncResponse, TopicOffsets,
 };
 use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
@@ -181,6 +182,7 @@ structs! {
     Acknowledge { raft_group member acknowledgements }
     LeaveQueue { raft_group connection }
     CloseShareSession { raft_group connection }
+    ExtendLocks { raft_group connection by_ms held_ms_max }
     DescribeDelivery { raft_group offset }
     Holder { member connection }
     QueueStatus { counts first end since }
@@ -254,6 +256,7 @@ structs! {
     ResetShared { share starts }
     ShareHeartbeat { group member epoch client_id client_host topics }
     DescribeShareGroups { groups }
+    ShareMemberLiveness { group member }
     ShareGroupDescription { stored live is_partial }
     ShareGroup { settings topics }
     AlterShareGroup { group change }
@@ -321,7 +324,8 @@ one_of! {
         AnyGroupRequest::DescribeShareGroups(Sample::draw(rng)),
         AnyGroupRequest::AlterShareGroup(Sample::draw(rng)), AnyGroupRequest::ClearOffsets(Sample::draw(rng)),
         AnyGroupRequest::AlterGroupSettings(Sample::draw(rng)),
-        AnyGroupRequest::ListGroupSettings(Sample::draw(rng)),;
+        AnyGroupRequest::ListGroupSettings(Sample::draw(rng)),
+        AnyGroupRequest::ShareMemberLiveness(Sample::draw(rng)),;
     AnyGroupResponse: rng =>
         AnyGroupResponse::JoinGroup(Sample::draw(rng)), AnyGroupResponse::SyncGroup(Sample::draw(rng)),
         AnyGroupResponse::Heartbeat(()),
@@ -336,7 +340,8 @@ one_of! {
         AnyGroupResponse::ShareHeartbeat(Sample::draw(rng)),
         AnyGroupResponse::DescribeShareGroups(Sample::draw(rng)),
         AnyGroupResponse::AlterShareGroup(Sample::draw(rng)), AnyGroupResponse::ClearOffsets(()),
-        AnyGroupResponse::AlterGroupSettings(()), AnyGroupResponse::ListGroupSettings(Sample::draw(rng)),;
+        AnyGroupResponse::AlterGroupSettings(()), AnyGroupResponse::ListGroupSettings(Sample::draw(rng)),
+        AnyGroupResponse::ShareMemberLiveness(Sample::draw(rng)),;
 }
 
 impl Sample for () {

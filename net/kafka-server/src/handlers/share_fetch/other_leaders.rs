@@ -63,6 +63,6 @@ fn partitions_elsewhere<B: IoBackend>(
 }
 
 /// Other clients fetch from all brokers at once, and would only poll more often.
-fn is_librdkafka<B: IoBackend>(context: &RequestContext<B>) -> bool {
+pub(super) fn is_librdkafka<B: IoBackend>(context: &RequestContext<B>) -> bool {
     ["rdkafka", "confluent-kafka"].iter().any(|name| context.software.borrow().contains(name))
 }

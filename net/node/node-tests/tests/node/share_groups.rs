@@ -3,4 +3,5 @@
 mod acquisition;
 mod admins;
 pub(crate) mod fixture;
+mod ordered_locks;
 mod sessions;
