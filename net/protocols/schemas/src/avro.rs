@@ -47,7 +47,7 @@ impl AvroSchema {
             );
         }
         let bundle =
-            Schema::parse(json!({ "type": "record", "name": BUNDLE, "fields": fields })).map_err(reason)?;
+            Schema::parse(json!({ "type": "record", "name": BUNDLE, "fields": fields })).map_err(explain)?;
         Bundle::try_new(bundle, reader_of).map(AvroSchema)
     }
 
@@ -76,7 +76,7 @@ fn reader_of(bundle: &Schema) -> Result<Reader<'_>> {
     Ok(Reader { schema, names, datums })
 }
 
-/// The library's own text for its limits advises calling a function.
+/// The library's own texts for these errors mislead, or advise calling a function.
 fn explain(error: apache_avro::Error) -> String {
     match error.details() {
         Details::MemoryAllocation { .. } => format!(
@@ -86,6 +86,7 @@ fn explain(error: apache_avro::Error) -> String {
         Details::DecodeRecursionLimit { .. } => {
             format!("the record is nested more than {DEPTH_MAX} levels deep")
         }
+        Details::ParsePrimitive(name) => format!("neither it nor a reference defines the type {name:.100}"),
         _ => reason(error),
     }
 }

@@ -113,12 +113,21 @@ fn copy_logical_type(schema: &Value, simple: &mut Value) {
     if logical_type == "uuid" && schema["type"] == "string" {
         return;
     }
-    simple["logicalType"] = logical_type.into();
     for key in ["precision", "scale"] {
-        if let Some(number) = schema[key].as_u64() {
-            simple[key] = number.into();
+        if schema[key].is_null() || logical_type != "decimal" {
+            continue;
         }
+        // A guess at the scale would print a wrong number, so the bytes are shown instead.
+        let Some(number) = whole_number(&schema[key]) else { return };
+        simple[key] = number.into();
     }
+    simple["logicalType"] = logical_type.into();
+}
+
+/// Some tools write 2 as "2" or 2.0.
+fn whole_number(value: &Value) -> Option<u32> {
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    text.trim_end_matches(".0").parse().ok()
 }
 
 struct AnyName;

@@ -19,6 +19,8 @@ fn site(schema: &Value) -> Site {
 fn numbers_and_logical_types_are_exact() {
     let logical = |kind: &str, name: &str| json!({ "type": kind, "logicalType": name });
     let decimal = json!({ "type": "bytes", "logicalType": "decimal", "precision": 40, "scale": 4 });
+    let with_scale =
+        |scale| json!({ "type": "bytes", "logicalType": "decimal", "precision": 9, "scale": scale });
     let fixed = json!({ "type": "fixed", "name": "F", "size": 2, "logicalType": "decimal", "precision": 4, "scale": 1 });
     let cases = [
         (json!("long"), zigzag(i64::MIN), "-9223372036854775808"),
@@ -29,6 +31,9 @@ fn numbers_and_logical_types_are_exact() {
         (json!("string"), sized("\x1b\"ü\n".as_bytes()), r#""\u001b\"ü\n""#),
         (decimal.clone(), sized(&(-5_i8).to_be_bytes()), r#""-0.0005""#),
         (decimal, sized(&i128::MAX.to_be_bytes()), r#""17014118346046923173168730371588410.5727""#),
+        (with_scale(json!("2")), sized(&[0x04, 0xd2]), r#""12.34""#),
+        (with_scale(json!(2.0)), sized(&[0x04, 0xd2]), r#""12.34""#),
+        (json!([with_scale(json!(-2))]), vec![0, 4, 0x04, 0xd2], r#"{"hex":"04d2"}"#),
         (fixed, vec![0x04, 0xce], r#""123.0""#),
         (logical("int", "date"), zigzag(2_932_896), r#""9999-12-31""#),
         (logical("int", "time-millis"), zigzag(3_600_001), r#""01:00:00.001""#),

@@ -77,6 +77,23 @@ fn imports_that_clients_never_register_are_built_in_and_options_are_ignored() {
 }
 
 #[test]
+fn public_imports_are_followed_through_many_levels_that_share_files() {
+    const LEVELS: usize = 25;
+    let mut site = site(r#"import "a0"; message M { Last last = 1; }"#, &["a0"]);
+    for level in 0..LEVELS {
+        let next = ["a", "b", "c"].map(|file| format!("{file}{}", level + 1));
+        let imports = String::from_iter(next.iter().map(|file| format!("import public \"{file}\";")));
+        for file in ["a", "b", "c"] {
+            site.add_reference(&format!("{file}{level}"), &imports, &next.each_ref().map(String::as_str));
+        }
+    }
+    for (file, text) in [("a", "message Last { optional int32 n = 1; }"), ("b", ";"), ("c", ";")] {
+        site.add_reference(&format!("{file}{LEVELS}"), text, &[]);
+    }
+    assert_eq!(site.decode(&first(&[sized(1, &number(1, 5))])).unwrap(), r#"{"last":{"n":5}}"#);
+}
+
+#[test]
 fn the_indexes_select_a_nested_message_in_text_and_in_a_compiled_file() {
     let text = "syntax = \"proto3\"; message A {} message B { map<string, int32> m = 1; message C { int32 c = 1; } }";
     let compiled = BASE64_STANDARD.encode(protox_parse::parse("b.proto", text).unwrap().encode_to_vec());
@@ -149,6 +166,9 @@ fn a_malformed_or_enormous_schema_is_refused() {
         format!("option (a) = {};", "{ a: ".repeat(100_000)),
         format!("package {}; {messages}", "p".repeat(100_000)),
         "message M { message E { option map_entry = true; } repeated E e = 1; }".to_owned(),
+        "message M { message E { option map_entry = true; M key = 1; M value = 2; } repeated E e = 1; }"
+            .to_owned(),
+        format!("package {}p; message M {{}}", "p.".repeat(20_000)),
     ];
     for schema in cases {
         site(&schema, &[]).assert_refuses(&[0], "the schema is unusable");
