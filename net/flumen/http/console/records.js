@@ -33,6 +33,7 @@ async function complete(view, page) {
   if (!isIncomplete(page) || page.scanned_bytes >= SEARCH_BYTES_MAX || view.state.isStopped || !view.isShown) return page;
   showProgress(view, page);
   const next = await sweep(view, new URLSearchParams(neighbour(view, page, page.is_newest_first)));
+  next.undecoded ??= page.undecoded;
   for (const key of ["scanned", "scanned_bytes", "covered"]) next[key] += page[key];
   for (const key of page.is_newest_first ? ["cursor", "newer"] : ["before", "older"]) next[key] = page[key];
   return complete(view, { ...next, records: [...page.records, ...next.records], notes: [...new Set([...page.notes, ...next.notes])] });
@@ -170,6 +171,7 @@ function results(view, data) {
   const errors = decodingErrors(rows);
   return [
     errors.length > 0 && banner("warn", "Some records are shown as raw bytes", errors),
+    data.undecoded && banner("warn", "Some records were searched only as raw bytes, so matches may be missing", [data.undecoded]),
     notes.length > 0 && banner("warn", "Some partitions are left out", notes),
     isIncomplete(data) && !data.isScanning && banner("warn", `The scan stopped before the end of the log. ${remedy}`),
     card(null, h("div.bar", {}, controls(view, data)), table(fields, rows, data.isScanning ? "Searching…" : "No records found.")),

@@ -40,6 +40,7 @@ function leaveOut(page, { partition, offset }) {
 /** Merges the pages of different partitions by timestamp. Each partition keeps its order. */
 function merged(first, second) {
   const page = { ...second, records: [], notes: [...first.notes, ...second.notes], is_limited: first.is_limited || second.is_limited };
+  page.undecoded ??= first.undecoded;
   for (const key of ["scanned", "scanned_bytes", "older", "covered", "newer"]) page[key] += first[key];
   for (const key of ["cursor", "before"]) page[key] = { ...first[key], ...second[key] };
   const left = [...first.records];

@@ -139,6 +139,7 @@ pub(super) fn read(
     for (number, log) in logs {
         page.count_offsets(number, log);
     }
+    page.undecoded = search.filter.undecoded.take();
     Ok(json!(page))
 }
 

@@ -20,6 +20,8 @@ pub(super) struct Page {
     /// The first partition that is left for another request.
     pub(super) next_partition: Option<u32>,
     pub(super) notes: Vec<String>,
+    /// Why the search may have missed records that have a schema.
+    pub(super) undecoded: Option<String>,
     pub(super) scanned: u64,
     pub(super) scanned_bytes: usize,
     pub(super) is_limited: bool,

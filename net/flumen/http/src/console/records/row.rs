@@ -6,7 +6,7 @@ use flumen_model::{Code, Error, Result, hex};
 use flumen_schemas::{Decoded, Part};
 use regex::bytes::{Regex, RegexBuilder};
 use serde::Serialize;
-use std::cell::LazyCell;
+use std::cell::{LazyCell, OnceCell};
 use std::collections::BTreeSet;
 
 /// What is shown of a record.
@@ -128,6 +128,8 @@ fn spellings(char: char) -> String {
                 char.to_string(),
                 char.to_lowercase().to_string(),
                 char.to_uppercase().to_string(),
+                // The Greek sigma has another small form at the end of a word.
+                if matches!(char, 'Σ' | 'σ') { 'ς' } else { char }.to_string(),
             ]);
             format!(
                 "(?:{})",
@@ -147,6 +149,8 @@ pub(super) struct Filter<'a> {
     key: Option<&'a str>,
     text: Option<Regex>,
     decoder: &'a SharedDecoder,
+    /// Why the first record that did not match could be searched only as raw bytes.
+    pub(super) undecoded: OnceCell<String>,
 }
 
 impl<'a> Filter<'a> {
@@ -164,7 +168,12 @@ impl<'a> Filter<'a> {
         };
         let too_long =
             |_| Error::new(Code::InvalidRequest, "the search text is too long; search for a part of it");
-        Ok(Filter { key, text: text.map(compile).transpose().map_err(too_long)?, decoder })
+        Ok(Filter {
+            key,
+            text: text.map(compile).transpose().map_err(too_long)?,
+            decoder,
+            undecoded: OnceCell::new(),
+        })
     }
 
     /// The row of a record that matches, as it is stored or as it is decoded.
@@ -175,6 +184,7 @@ impl<'a> Filter<'a> {
             && !record.key.is_some_and(|stored| is_key(stored, typed))
             && !json_of(&key).is_some_and(|json| is_decoded_key(json, typed))
         {
+            self.note_failure(&key);
             return None;
         }
         if let Some(text) = &self.text {
@@ -182,9 +192,17 @@ impl<'a> Filter<'a> {
             let mut stored = [record.key, record.value].into_iter().chain(headers).flatten();
             let is_in = |decoded| json_of(decoded).is_some_and(|json| text.is_match(json.as_bytes()));
             if !stored.any(|part| text.is_match(part)) && !is_in(&key) && !is_in(&value) {
+                self.note_failure(&value);
+                self.note_failure(&key);
                 return None;
             }
         }
         Some(Row::of(partition, record, key.as_ref(), value.as_ref()))
+    }
+
+    fn note_failure(&self, decoded: &Option<Decoded>) {
+        if let Some(Decoded { schema, json: Err(reason) }) = decoded {
+            self.undecoded.get_or_init(|| format!("Schema {schema}: {reason}"));
+        }
     }
 }
