@@ -79,12 +79,21 @@ fn kafka_property(text: &str, at: usize) -> Option<String> {
     Some(format!("line {} has a setting of Kafka; {advice}; see `flumen config import`", line + 1))
 }
 
+/// The error for a setting of the schema registry. The parser's own quotes the line, which may hold a password.
+fn registry_line(text: &str, at: usize, cause: &str) -> Option<String> {
+    let number = text.get(..at)?.matches('\n').count();
+    let is_registry = text.lines().nth(number)?.contains("schema_registry");
+    is_registry.then(|| format!("line {}: {cause}", number + 1))
+}
+
 /// Parses the text of a file. `file` is its name, for error messages.
 pub(super) fn entries(file: &str, text: &str) -> Result<Vec<Entry>> {
     let invalid = |message: String| Error::new(Code::InvalidSetting, format!("{file}: {message}"));
     let table = DeTable::parse(text).map_err(|error| {
         let hidden = error.span().and_then(|span| {
-            kafka_property(text, span.start).or_else(|| lookalike_character(text, span.start))
+            kafka_property(text, span.start)
+                .or_else(|| registry_line(text, span.start, error.message()))
+                .or_else(|| lookalike_character(text, span.start))
         });
         invalid(hidden.unwrap_or_else(|| error.to_string().trim_end().to_owned()))
     })?;

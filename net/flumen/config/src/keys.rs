@@ -4,7 +4,7 @@
 
 use super::cluster::{InitialCluster, Join, NodeNumber, Rack};
 use super::listener_security::ByListener;
-use super::schema_registry::UrlOrOff;
+use super::schema_registry::{RegistryUser, UrlOrOff};
 use super::security::{LocationOrOff, LoginMethods, MappingRules, PathOrOff, Text};
 use super::units::{
     Address, AddressCounts, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count,
@@ -268,7 +268,7 @@ fn security() -> Vec<Key> {
             "The URL of your schema registry, with which the console decodes Avro and Protobuf records."),
         key!("" "schema_registry_ca", PathOrAuto, schema_registry_ca,
             "A PEM file with the CA of the schema registry. auto trusts the system's CAs."),
-        key!("" "schema_registry_user", Text, schema_registry_user,
+        key!("" "schema_registry_user", RegistryUser, schema_registry_user,
             "The user or API key at the schema registry, for basic authentication."),
         key!("" "schema_registry_password_file", PathOrOff, schema_registry_password_file,
             "A file with the password of schema_registry_user. It is read for each request."),

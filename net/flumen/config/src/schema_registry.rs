@@ -1,6 +1,7 @@
 //! The address and login of a schema registry, from a node's settings, flags or a context.
 
 use crate::Config;
+use crate::security::Text;
 use crate::units::{ValueType, quoted};
 use std::fmt;
 use std::path::PathBuf;
@@ -65,6 +66,24 @@ impl ValueType<Option<RegistryUrl>> for UrlOrOff {
     }
     fn literal(value: &Option<RegistryUrl>) -> String {
         quoted(value.as_ref().map_or("off", |url| &url.0))
+    }
+}
+
+pub(super) struct RegistryUser;
+
+impl ValueType<String> for RegistryUser {
+    const NAME: &'static str = Text::NAME;
+    fn parse(text: &str) -> Result<String, String> {
+        // Kafka's clients take `key:secret` in one setting.
+        if text.contains(':') {
+            return Err(
+                "cannot contain a colon; put the password into schema_registry_password_file".to_owned()
+            );
+        }
+        Text::parse(text)
+    }
+    fn literal(value: &String) -> String {
+        Text::literal(value)
     }
 }
 

@@ -4,7 +4,7 @@ use flumen_model::{Code, Error, Result};
 use flumen_tls::Pem;
 use flumen_tls::rustls::pki_types::CertificateDer;
 use flumen_tls::rustls::pki_types::pem::PemObject;
-use flumen_tls::rustls::{self, ClientConfig, RootCertStore};
+use flumen_tls::rustls::{self, CertificateError, ClientConfig, RootCertStore};
 use http::StatusCode;
 use http::header::ACCEPT;
 use reqwest::redirect::Policy;
@@ -103,9 +103,16 @@ impl Get<'_> {
             cause = inner;
         }
         match cause.downcast_ref() {
-            Some(rustls::Error::InvalidCertificate(_)) => {
-                format!("{cause}; for a private CA set {}", self.ca_setting)
-            }
+            Some(rustls::Error::InvalidCertificate(problem)) => match problem {
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+                    format!("{cause}; use a host name that the certificate has")
+                }
+                // The TLS library has no public variant for this error.
+                CertificateError::Other(other) if other.to_string().contains("CaUsedAsEndEntity") => {
+                    "the server presents a CA's own certificate; give it one with CA:FALSE".to_owned()
+                }
+                _ => format!("{cause}; for a private CA set {}", self.ca_setting),
+            },
             _ => cause.to_string(),
         }
     }

@@ -12,26 +12,28 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// It reads its files for each request, so a new password or CA needs no restart.
+/// Without [`SchemaRegistry::load_files`] it reads its files for each request, so a new password or CA needs no restart.
 pub struct SchemaRegistry {
     settings: RegistrySettings,
     /// What the names of the settings begin with, such as `--registry-`.
     prefix: &'static str,
+    loaded: Option<(ClientConfig, String)>,
     created: Instant,
 }
 
 impl SchemaRegistry {
     /// A client whose errors name the settings with `prefix`. It contacts nothing yet.
     pub fn new(settings: RegistrySettings, prefix: &'static str) -> SchemaRegistry {
-        SchemaRegistry { settings, prefix, created: Instant::now() }
+        SchemaRegistry { settings, prefix, loaded: None, created: Instant::now() }
     }
 
-    /// Checks that the CA and the password can be read.
+    /// Reads the CA and the password once for all requests, so they may come from pipes.
     ///
     /// # Errors
     /// The file that is unusable.
-    pub fn check_files(&self) -> Result<()> {
-        self.read_files().map(drop)
+    pub fn load_files(&mut self) -> Result<()> {
+        self.loaded = Some(self.read_files()?);
+        Ok(())
     }
 
     fn read_files(&self) -> Result<(ClientConfig, String)> {
@@ -52,7 +54,11 @@ impl Registry for SchemaRegistry {
         let unavailable = |cause: &str| {
             RegistryError::Unavailable(format!("failed to read from the schema registry {url}: {cause}"))
         };
-        let (tls, password) = self.read_files().map_err(|error| unavailable(&error.message))?;
+        let (tls, password) = self
+            .loaded
+            .clone()
+            .map_or_else(|| self.read_files(), Ok)
+            .map_err(|error| unavailable(&error.message))?;
         let request = Get {
             url: &format!("{url}{path}"),
             accept: "application/vnd.schemaregistry.v1+json, application/json",
@@ -80,7 +86,11 @@ impl Registry for SchemaRegistry {
                 Err(unavailable(&format!("it responded with {status}; give the URL that it redirects to")))
             }
             // Rights are granted by subject, and one schema can make a registry fail.
-            _ => Err(RegistryError::Invalid(format!("the registry responded with {status}"))),
+            StatusCode::FORBIDDEN => Err(RegistryError::Invalid(format!(
+                "the registry responded with {status}; let {}user read its subject",
+                self.prefix
+            ))),
+            _ => Err(RegistryError::Invalid(format!("the registry responded with {status}; see its log"))),
         }
     }
 

@@ -39,11 +39,11 @@ impl Decoding {
         // The flags replace the context's registry as a whole, so that its login never reaches another server.
         let settings = of_flags.or_else(credentials::registry_of_context).ok_or_else(|| {
             let message = "--decode needs your schema registry; pass --registry URL, or save it with \
-                `flumen context add NAME --registry URL`";
+                `flumen context add NAME --server SERVERS --registry URL`";
             Error::new(Code::InvalidRequest, message)
         })?;
-        let registry = SchemaRegistry::new(settings, "--registry-");
-        registry.check_files().map_err(|error| Error::new(Code::InvalidRequest, error.message))?;
+        let mut registry = SchemaRegistry::new(settings, "--registry-");
+        registry.load_files().map_err(|error| Error::new(Code::InvalidRequest, error.message))?;
         let decoder = Decoder::new(Box::new(registry));
         Ok(Decoding::On(Box::new(RecordDecoder { decoder, parts, noted: BTreeSet::new() })))
     }
@@ -58,7 +58,9 @@ impl Decoding {
                 };
             }
             Decoding::Hint if seems_to_have_schema(record) => {
-                print::note("note: these records seem to be Avro or Protobuf; --decode prints them as JSON");
+                print::note(
+                    "note: these records seem to be Avro or Protobuf; `flumen consume --decode` prints them as JSON",
+                );
                 *self = Decoding::Off;
             }
             Decoding::Hint | Decoding::Off => {}

@@ -72,6 +72,8 @@ fn consume_decodes_what_it_can_and_prints_the_rest_raw_with_the_reason() {
     assert_output(&output, 0, "schema 9: the registry has no such schema");
     assert!(consume(&["--decode=value", "--format", "%k"]).stdout.starts_with(b"\0\0\0\0\x01"));
     assert_output(&consume(&[]), 64, "--decode");
+    let piped = [&CONSUME[..], &login[..5], &["/dev/stdin", "--decode"]].concat();
+    assert_output(&node.feed(&piped, PASSWORD.as_bytes()), 0, ORDER);
     assert!(node.run(&CONSUME).stderr.is_empty(), "a pipe gets no hint");
 
     let saved = consume(&["--decode", "--json"]).stdout;
@@ -99,6 +101,18 @@ fn a_failed_login_or_connection_gives_raw_bytes_and_never_shows_a_password() {
         assert_output(&output, code, reason);
         assert!(!output_text(&output).contains("s3cret"));
         assert!(code != 0 || output.stdout == raw);
+    }
+}
+
+#[test]
+fn a_password_in_the_wrong_setting_is_refused_and_not_repeated() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("flumen.toml");
+    for line in ["schema_registry = https://ann:s3cret@localhost", "schema_registry_user = \"ann:s3cret\""] {
+        std::fs::write(&path, line).unwrap();
+        let output = Command::new(FLUMEN).args(["config", "--config"]).arg(&path).output().unwrap();
+        assert_output(&output, 78, "line 1");
+        assert!(!output_text(&output).contains("s3cret"), "{}", output_text(&output));
     }
 }
 
@@ -149,6 +163,7 @@ fn the_console_shows_and_searches_decoded_records_and_dead_letters() {
     {
         assert_eq!(records(&format!("name=t&{query}")).len(), count, "{query}");
     }
+    assert!(get("records?from=oldest&name=t&text=34006").contains(r#""undecoded":"Schema 9: "#));
     assert_eq!(get("value?name=t&partition=0&offset=0&decoded=true"), ORDER);
     node.ok(&["queue", "consume", "t", "--count", "2", "--exec", "exit 100"]);
     until("the dead letter is found", || records("name=dlq.t&text=34005").len() == 1);
