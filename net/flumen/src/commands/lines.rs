@@ -56,9 +56,10 @@ impl<R: BufRead> Lines<R> {
         let has_ended = self.line.pop_if(|last| *last == b'\n').is_some();
         if self.line.len() > self.line_bytes_max {
             self.is_mid_line = !has_ended;
+            let limit = if self.line_bytes_max == LINE_BYTES_MAX { "record" } else { "line" };
             let message = format!(
-                "{} line {}: the line exceeds the maximum record size of {LINE_BYTES_MAX} bytes",
-                self.name, self.number
+                "{} line {}: the line exceeds the maximum {limit} size of {} bytes",
+                self.name, self.number, self.line_bytes_max
             );
             return Err(Error::new(Code::BatchTooLarge, message));
         }

@@ -48,6 +48,12 @@ pub(super) fn of_nodes(args: &DevArgs, directory: &Path) -> Result<Vec<Config>> 
         );
         return Err(Error::new(Code::InvalidSetting, message));
     }
+    let is_unusable = |host: &str| host.contains("://") || host.split(':').next() == Some("0.0.0.0");
+    if args.advertise.as_deref().is_some_and(is_unusable) {
+        let message =
+            "--advertise needs a host that clients can reach, without a protocol, such as localhost:9092";
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
     let peers = peer_addresses(args.nodes).map_err(|error| {
         Error::new(Code::NotReady, format!("failed to find free ports on loopback: {error}"))
     })?;

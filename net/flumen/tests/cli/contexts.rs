@@ -182,7 +182,11 @@ fn a_workers_server_replaces_only_the_default_context_of_its_commands() {
         let output =
             worker.arg(format!("{FLUMEN} topic list {flags}")).env("PATH", "/usr/bin:/bin").output().unwrap();
         assert!(String::from_utf8_lossy(&output.stdout).contains(topic), "{flags}: {}", output_text(&output));
+        assert!(!output_text(&output).contains("its commands inherit"));
     }
+    test.node.produce(&["on-test"], "job\n");
+    let output = home.command(&worker).arg("true").env("FLUMEN_CONTEXT", "prod").output().unwrap();
+    assert_output(&output, 0, "its commands inherit FLUMEN_CONTEXT");
 }
 
 #[test]

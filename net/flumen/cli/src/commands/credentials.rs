@@ -8,7 +8,8 @@ use crate::print;
 use flumen_client::{Security, Servers};
 use flumen_config::schema_registry::RegistrySettings;
 use flumen_model::{Code, Error, Result};
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
@@ -90,6 +91,25 @@ pub fn pass_target(child: &mut Command) {
         Some(path) => child.env(WORKER_CREDENTIALS_VARIABLE, path),
         None => child.env_remove(WORKER_CREDENTIALS_VARIABLE),
     };
+}
+
+/// Warns of the inherited variables that would override a worker's flags in its commands.
+pub fn warn_of_inherited_variables() {
+    let Some(Target { servers, credentials }) = NAMED_TARGET.get() else { return };
+    let names_other_server = |value: OsString| {
+        !values::servers(&value.to_string_lossy()).is_ok_and(|other| other.to_string() == servers.to_string())
+    };
+    let overriding = match variable(SERVER_VARIABLE) {
+        Some(value) => names_other_server(value).then_some(SERVER_VARIABLE),
+        None => variable(context::VARIABLE).map(|_| context::VARIABLE),
+    };
+    let other_login = variable(VARIABLE).filter(|path| Some(Path::new(path)) != credentials.as_deref());
+    for name in overriding.into_iter().chain(other_login.map(|_| VARIABLE)) {
+        print::note(&format!(
+            "warning: this worker reads from {servers}, but its commands inherit {name}, which overrides its \
+             flags there; unset the variable unless you intend that"
+        ));
+    }
 }
 
 /// The variable or the default context that sends subcommands to another node than the local one.

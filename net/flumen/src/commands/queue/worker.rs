@@ -133,6 +133,7 @@ async fn run_all(
     format: &Format,
     mut jobs: RunningJobs,
 ) -> Result<()> {
+    flumen_cli::commands::credentials::warn_of_inherited_variables();
     let watchdog = Arc::new(Watchdog::start()?);
     let mut commands = JoinSet::<(RunId, Result<ExitStatus>)>::new();
     // A partition without a leader must not delay the acknowledgements of the others.
