@@ -122,7 +122,9 @@ def every_avro_type_is_equal(_: object, node: Node) -> None:
 def an_avro_value_of_only_bytes_is_equal(_: object, node: Node) -> None:
     """If the whole schema is `bytes`, the serializer writes no length."""
     with comparing(node) as both:
-        both.check("avro-bytes", both.avro("double"), both.avro("bytes"), 50)
+        value = both.avro("bytes")
+        # The deserializer refuses an empty value.
+        both.check("avro-bytes", both.avro("double"), value._replace(generate=lambda: value.generate() + b"."), 50)
 
 
 def an_avro_time_outside_the_calendar_is_a_number(_: object, node: Node) -> None:
