@@ -1,6 +1,8 @@
 // The views of a record's key or value: indented JSON, a hex dump, and the id of a schema registry's framing.
 
 const INDENT_MAX = 20;
+/** Deep nesting can make the indented text 40 times as long, which would stall the browser. */
+const INDENTED_LENGTH_MAX = 8 * 2 ** 20;
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g;
 const FRAME_BYTES = 5;
 /** Fewer bytes are often printable by chance. */
@@ -52,12 +54,13 @@ export function indentedJson(bytes, isFramed) {
   }
   let depth = 0;
   const line = (change) => `\n${"  ".repeat(Math.min((depth += change), INDENT_MAX))}`;
-  return text.replace(TOKEN, (token) => {
+  const indented = text.replace(TOKEN, (token) => {
     if (token === "{" || token === "[") return token + line(1);
     if (token === "}" || token === "]") return line(-1) + token;
     if (token === ",") return token + line(0);
     return token === ":" ? ": " : token.trim();
   });
+  return indented.length > INDENTED_LENGTH_MAX ? null : indented;
 }
 
 export function hexDump(bytes) {
