@@ -50,7 +50,7 @@ impl Decoder {
     /// Decodes a key or value. It blocks while it looks up a new schema.
     pub fn decode(&mut self, frame: Frame<'_>) -> Decoded {
         let json = self.look_up(frame.schema, frame.part).and_then(|schema| {
-            let mut output = Output::default();
+            let mut output = Output::for_payload(frame.payload);
             let written = without_panic(|| match schema {
                 Schema::Avro(schema) => schema.decode(frame.payload, &mut output),
                 Schema::Protobuf(schema) => schema.decode(frame, &mut output),

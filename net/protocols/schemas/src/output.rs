@@ -11,13 +11,33 @@ const DECIMAL_BITS_MAX: u64 = 8192;
 /// Beyond this scale, a decimal has an exponent instead of more zeros.
 const PLAIN_SCALE_MAX: i64 = 1000;
 
-#[derive(Default)]
 pub(crate) struct Output(Vec<u8>);
 
 impl Output {
+    /// An empty text, with space for the usual JSON of a payload.
+    pub(crate) fn for_payload(payload: &[u8]) -> Output {
+        Output(Vec::with_capacity(OUTPUT_BYTES_MAX.min(4 * payload.len())))
+    }
+
     /// Appends text that is JSON already.
+    #[inline]
     pub(crate) fn raw(&mut self, json: &str) -> Result<()> {
-        io::Write::write_all(self, json.as_bytes()).map_err(reason)
+        self.check_fits(json.len())?;
+        self.0.extend_from_slice(json.as_bytes());
+        Ok(())
+    }
+
+    pub(crate) fn string(&mut self, text: &str) -> Result<()> {
+        // Most strings need no escapes. Without an early exit, the compiler checks many bytes at once.
+        let is_special = |byte: u8| byte < b' ' || byte == b'"' || byte == b'\\';
+        if text.bytes().fold(false, |found, byte| found | is_special(byte)) {
+            return self.value(text);
+        }
+        self.check_fits(text.len() + 2)?;
+        self.0.push(b'"');
+        self.0.extend_from_slice(text.as_bytes());
+        self.0.push(b'"');
+        Ok(())
     }
 
     pub(crate) fn value(&mut self, value: &(impl Serialize + ?Sized)) -> Result<()> {
@@ -32,7 +52,7 @@ impl Output {
     /// Begins a member of the open object.
     pub(crate) fn member(&mut self, name: &str) -> Result<()> {
         self.element()?;
-        self.value(name)?;
+        self.string(name)?;
         self.raw(":")
     }
 
@@ -66,6 +86,7 @@ impl Output {
     }
 
     /// Refuses bytes before they are encoded, if they cannot fit.
+    #[inline]
     pub(crate) fn check_fits(&self, bytes: usize) -> Result<()> {
         if self.0.len() + bytes > OUTPUT_BYTES_MAX {
             return Err(format!("its JSON has more than {} MiB", OUTPUT_BYTES_MAX >> 20));

@@ -37,7 +37,11 @@ pub(super) struct Writer<'a> {
 
 impl Writer<'_> {
     pub(super) fn write_encoded(&mut self, descriptor: MessageDescriptor, bytes: &[u8]) -> Result<()> {
-        let message = self.decode(descriptor, bytes, 0)?;
+        let message = if bytes.len() <= size::UNCHECKED_BYTES_MAX {
+            DynamicMessage::decode(descriptor, bytes).map_err(reason)?
+        } else {
+            self.decode(descriptor, bytes, 0)?
+        };
         self.message(&message, 0)
     }
 
@@ -122,17 +126,17 @@ impl Writer<'_> {
             Value::I32(value) => self.out.value(value),
             Value::U32(value) => self.out.value(value),
             // JavaScript and jq would round them as numbers.
-            Value::I64(value) => self.out.value(&value.to_string()),
-            Value::U64(value) => self.out.value(&value.to_string()),
+            Value::I64(value) => self.out.string(&value.to_string()),
+            Value::U64(value) => self.out.string(&value.to_string()),
             Value::F32(value) => self.out.float(*value),
             Value::F64(value) => self.out.float(*value),
-            Value::String(text) => self.out.value(text),
+            Value::String(text) => self.out.string(text),
             Value::Bytes(bytes) => {
                 self.out.check_fits(bytes.len())?;
                 self.out.value(&BASE64_STANDARD.encode(bytes))
             }
             Value::EnumNumber(number) => match kind.as_enum().and_then(|names| names.get_value(*number)) {
-                Some(known) => self.out.value(known.name()),
+                Some(known) => self.out.string(known.name()),
                 None => self.out.value(number),
             },
             Value::Message(message) => self.message(message, depth),

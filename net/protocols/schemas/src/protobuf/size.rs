@@ -6,6 +6,8 @@ use crate::{Result, reason};
 use prost_reflect::prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_reflect::{Kind, MessageDescriptor};
 
+/// A record up to this size takes less than 3 MiB, so it needs no estimate.
+pub(super) const UNCHECKED_BYTES_MAX: usize = 4096;
 /// A value in a list that has just doubled its capacity.
 const VALUE_BYTES: usize = 128;
 /// The first node of a message's tree of fields.
