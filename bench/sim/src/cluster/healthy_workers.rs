@@ -28,11 +28,10 @@ use std::time::Duration;
 pub(super) const TOPIC: &str = "ordered-jobs";
 const LOCK: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A Kafka worker that gets a job of every key cannot finish them within their lock.
 const KEYS: u64 = 24;
-const KAFKA_JOB_TIME: Duration = Duration::from_millis(250);
-/// The jobs of some fetches take this long, so the measured pace is wrong for them.
-const SLOW_JOB_TIME: Duration = Duration::from_secs(2);
+const KAFKA_JOB_TIME: Duration = Duration::from_millis(100);
+/// The jobs of some fetches take this long, so together they outlast their lock.
+const SLOW_JOB_TIME: Duration = Duration::from_millis(1500);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const JOBS: u64 = 4 * KEYS;
 /// KIP-932's acknowledgement type.
@@ -150,6 +149,11 @@ impl HealthyWorkers {
                 client.disconnect();
             }
 
+            let jobs: i64 =
+                part.acquired_records.iter().map(|run| run.last_offset - run.first_offset + 1).sum();
+            if job_time * jobs as u32 > LOCK {
+                self.context.count("healthy workers: fetches that outlast their lock", 1);
+            }
             for acquired in part.acquired_records {
                 for offset in acquired.first_offset..=acquired.last_offset {
                     self.run_jobs(&[offset as u64], job_time).await;
