@@ -76,11 +76,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
                 Response::DescribeGroups(groups.collect())
             }
             Request::DeleteGroups(request) => {
-                let mut responses = Vec::with_capacity(request.groups.len());
-                for group in &request.groups {
-                    responses.push(self.delete_group(group).await);
-                }
-                Response::DeleteGroups(responses)
+                Response::DeleteGroups(self.delete_groups(&request.groups).await)
             }
             Request::DeleteOffsets(request) => Response::DeleteOffsets(self.delete_offsets(request).await?),
             Request::ConsumerHeartbeat(request) => {
@@ -102,8 +98,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
                 Response::DescribeShareGroups(groups.collect())
             }
             Request::ShareMemberLiveness(request) => {
-                let alive_for = self.shares.members.borrow().alive_for(&request, now.mono);
-                Response::ShareMemberLiveness(alive_for.as_millis() as u64)
+                Response::ShareMemberLiveness(self.share_member_alive_ms(&request, now.mono))
             }
             Request::AlterShareGroup(request) => {
                 Response::AlterShareGroup(self.alter_share_group(request).await?)
@@ -116,5 +111,13 @@ impl<B: IoBackend> GroupCoordinator<B> {
                 Response::ListGroupSettings(self.list_group_settings(&request))
             }
         })
+    }
+
+    async fn delete_groups(&self, groups: &[String]) -> Vec<Result<()>> {
+        let mut responses = Vec::with_capacity(groups.len());
+        for group in groups {
+            responses.push(self.delete_group(group).await);
+        }
+        responses
     }
 }

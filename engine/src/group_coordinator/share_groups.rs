@@ -4,7 +4,7 @@
 use super::{GroupCoordinator, events};
 use crate::groups::{
     AlterShareGroup, AnyGroupRequest, HeartbeatResponse, Settings, ShareChange, ShareGroup,
-    ShareGroupDescription, ShareHeartbeat, ShareMembers, check_named,
+    ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMembers, check_named,
 };
 use crate::offsets::{Command, Generation, Offsets, SetGeneration, Subscription, SubscriptionName};
 use flumen_io::local::Notify;
@@ -151,6 +151,10 @@ impl<B: IoBackend> GroupCoordinator<B> {
             ));
         }
         Ok(())
+    }
+
+    pub(super) fn share_member_alive_ms(&self, request: &ShareMemberLiveness, now: Mono) -> u64 {
+        self.shares.members.borrow().alive_for(request, now).as_millis() as u64
     }
 
     pub(super) fn describe_share_group(&self, group: &str, now: Mono) -> Result<ShareGroupDescription> {
