@@ -279,7 +279,7 @@ fn a_tiered_topic_survives_a_faulty_store_and_is_restored() {
 
 #[test]
 fn an_upload_that_is_acked_ahead_of_the_leaders_disk_does_not_stall_the_next() {
-    holds_in(13, "tiering", &["debug: a tiering command is committed ahead of the leader's disk"]);
+    holds_in(23, "tiering", &["debug: a tiering command is committed ahead of the leader's disk"]);
 }
 
 #[test]
