@@ -21,7 +21,8 @@ pub(super) async fn list<B: IoBackend>(client: &SourceClient<B>) -> Result<Vec<A
     let (error, acls) = client.call(None, &DescribeAcls).await?;
     if error == Code::SecurityDisabled.kafka() {
         return Err(refusal(
-            "the source has no authorizer, and so no ACLs; leave out --acls and --follow-acls",
+            "failed to read the ACLs: the source has no authorizer, and so no ACLs; leave out --acls and \
+             --follow-acls",
         ));
     }
     check_code(error, "Describe on the cluster")
