@@ -47,5 +47,5 @@ fn a_crash_during_a_backfill_leaves_no_file_of_an_empty_queue() {
 #[test]
 #[ignore = "slow"]
 fn a_standby_may_lack_the_finished_jobs_of_an_ordered_queue_with_transactions() {
-    holds_in(2_000_595, "standby", &["standby: removed jobs of the queue with transactions"]);
+    holds_in(2_000_624, "standby", &["standby: removed jobs of the queue with transactions"]);
 }

@@ -24,6 +24,7 @@ pub(super) const AUDITORS: &str = "auditors";
 const OF_GROUP: i8 = 32;
 /// Kafka's acknowledgement type.
 const ACCEPT: i8 = 1;
+const FORGET_EVERY: u32 = 4;
 
 pub(super) struct ShareConsumer {
     topic: Rc<TransactionalTopic>,
@@ -35,6 +36,8 @@ pub(super) struct ShareConsumer {
     output: PartitionClient,
     /// The member id, and the share session epoch of the next request.
     session: Option<(StrBytes, i32)>,
+    /// The fetches that acquired records.
+    fetches: u32,
 }
 
 impl ShareConsumer {
@@ -47,7 +50,16 @@ impl ShareConsumer {
         let client = topic.client(partition).pinned_to(restored);
         let output = topic.client(0).of_topic(OUTPUT).pinned_to(restored);
         let is_restored = restored.is_some();
-        ShareConsumer { topic: topic.clone(), group, partition, is_restored, client, output, session: None }
+        ShareConsumer {
+            topic: topic.clone(),
+            group,
+            partition,
+            is_restored,
+            client,
+            output,
+            session: None,
+            fetches: 0,
+        }
     }
 
     /// Makes the group read all committed records.
@@ -110,10 +122,25 @@ impl ShareConsumer {
             return Some(());
         }
         self.process(acquired(&fetched)).await;
+        if self.forgets_jobs() {
+            return Some(());
+        }
         if self.group == TOPIC && !self.is_restored {
             self.note_accepted(&fetched.acquired_records);
         }
         self.accept(&fetched.acquired_records).await
+    }
+
+    /// Whether the worker leaves the jobs of this fetch to their lock. The cleaner then removes finished jobs
+    /// behind them, and a standby differs from its source.
+    fn forgets_jobs(&mut self) -> bool {
+        let context = &self.topic.context;
+        self.fetches += 1;
+        self.fetches.is_multiple_of(FORGET_EVERY)
+            && self.group == TOPIC
+            && self.topic.plan.is_ordered_queue()
+            && context.plan.has_standby
+            && !context.are_faults_over()
     }
 
     /// Runs before the request, which can take effect although its response is lost.
