@@ -5,6 +5,7 @@ mod acquire_indexed;
 mod excerpt;
 mod finished_jobs;
 mod indexer;
+mod inherited_locks;
 mod job_reader;
 mod job_scan;
 mod key_samples;
@@ -40,6 +41,8 @@ pub struct SharePartitions<B: IoBackend> {
     more: Notify,
     /// Notified when records may be waiting to be dead-lettered.
     dead_letters_pending: Notify,
+    /// Notified while workers hold locks from an earlier leader.
+    locks_inherited: Notify,
     queue_depths: QueueDepths,
     indexers: indexer::Indexers,
     index_budget: Rc<IndexBudget>,
@@ -54,6 +57,7 @@ impl<B: IoBackend> SharePartitions<B> {
             raft_groups: RefCell::default(),
             more: Notify::default(),
             dead_letters_pending: Notify::default(),
+            locks_inherited: Notify::default(),
             queue_depths: QueueDepths::default(),
             indexers: Default::default(),
             index_budget: IndexBudget::new(shard.limits.job_index_bytes),
@@ -71,5 +75,6 @@ impl<B: IoBackend> SharePartitions<B> {
     pub(crate) fn close(&self) {
         self.more.notify_one();
         self.dead_letters_pending.notify_one();
+        self.locks_inherited.notify_one();
     }
 }

@@ -1,7 +1,9 @@
 //! Request dispatch of the group coordinator.
 
 use super::GroupCoordinator;
-use crate::groups::{AnyGroupRequest, AnyGroupResponse, AuthenticatedHeartbeat, GroupRequest};
+use crate::groups::{
+    AnyGroupRequest, AnyGroupResponse, AuthenticatedHeartbeat, GroupRequest, JoinGroup, Now,
+};
 use crate::offsets::Subscription;
 use crate::shard::shutting_down;
 use flumen_io::IoBackend;
@@ -44,16 +46,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
         self.shares.sweep(now.mono);
         self.check_kind(&request)?;
         Ok(match request {
-            Request::JoinGroup(request) => {
-                let (call, receiver) = self.register_call();
-                let id_bits = self.random_member_id();
-                self.offsets.with(|offsets| {
-                    let stored = offsets.subscription(&request.group).and_then(Subscription::generation);
-                    self.groups.borrow_mut().join(now, call, request, id_bits, stored);
-                });
-                self.apply_effects();
-                receiver.receive().await.ok_or_else(shutting_down)??
-            }
+            Request::JoinGroup(request) => self.join_group(now, request).await?,
             Request::SyncGroup(request) => {
                 let (call, receiver) = self.register_call();
                 self.groups.borrow_mut().sync(now, call, request);
@@ -100,6 +93,9 @@ impl<B: IoBackend> GroupCoordinator<B> {
             Request::ShareMemberLiveness(request) => {
                 Response::ShareMemberLiveness(self.share_member_alive_ms(&request, now.mono))
             }
+            Request::ListLiveShareMembers(request) => {
+                Response::ListLiveShareMembers(self.live_share_members(&request.group, now.mono))
+            }
             Request::AlterShareGroup(request) => {
                 Response::AlterShareGroup(self.alter_share_group(request).await?)
             }
@@ -111,6 +107,18 @@ impl<B: IoBackend> GroupCoordinator<B> {
                 Response::ListGroupSettings(self.list_group_settings(&request))
             }
         })
+    }
+
+    /// Waits until the rebalance has a response for the member.
+    async fn join_group(&self, now: Now, request: JoinGroup) -> Result<AnyGroupResponse> {
+        let (call, receiver) = self.register_call();
+        let id_bits = self.random_member_id();
+        self.offsets.with(|offsets| {
+            let stored = offsets.subscription(&request.group).and_then(Subscription::generation);
+            self.groups.borrow_mut().join(now, call, request, id_bits, stored);
+        });
+        self.apply_effects();
+        receiver.receive().await.ok_or_else(shutting_down)?
     }
 
     async fn delete_groups(&self, groups: &[String]) -> Vec<Result<()>> {

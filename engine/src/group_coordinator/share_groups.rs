@@ -154,7 +154,11 @@ impl<B: IoBackend> GroupCoordinator<B> {
     }
 
     pub(super) fn share_member_alive_ms(&self, request: &ShareMemberLiveness, now: Mono) -> u64 {
-        self.shares.members.borrow().alive_for(request, now).as_millis() as u64
+        self.shares.members.borrow().alive_ms(request, now)
+    }
+
+    pub(super) fn live_share_members(&self, group: &str, now: Mono) -> Vec<(String, u64)> {
+        self.shares.members.borrow().list_live(group, now)
     }
 
     pub(super) fn describe_share_group(&self, group: &str, now: Mono) -> Result<ShareGroupDescription> {

@@ -153,6 +153,9 @@ impl<B: IoBackend> SharePartitions<B> {
                 .and_then(|_| propose_earlier_locks(self, partition, &share));
             let state =
                 partition.with_acquisitions(&share, self.delivery_time(), |acquisitions, bounds, _| {
+                    if acquisitions.has_inherited_locks() {
+                        self.locks_inherited.notify_one();
+                    }
                     let is_trimmed = bounds.start < acquisitions.forgettable_to(bounds.log_start);
                     (!acquisitions.is_idle(), acquisitions.dead(bounds.log_start).is_some(), is_trimmed)
                 });

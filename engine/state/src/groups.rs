@@ -37,6 +37,6 @@ pub use requests::{
     ListGroups, MemberDescription, SyncGroup, SyncResponse, TopicOffsets,
 };
 pub use share_group::{
-    AlterShareGroup, DescribeShareGroups, SHARE, SHARE_SETTINGS, ShareChange, ShareGroup,
-    ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMembers, ShareSetting,
+    AlterShareGroup, DescribeShareGroups, ListLiveShareMembers, SHARE, SHARE_SETTINGS, ShareChange,
+    ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMembers, ShareSetting,
 };

@@ -15,7 +15,7 @@ mod tests;
 
 pub use acquisitions::{
     AcknowledgeType, Acquired, Acquisitions, Counts, Holder, IndexedJobs, JobState, Member, PartitionBounds,
-    Scan,
+    Scan, TIME_FOR_JOBS_MAX,
 };
 pub use command::{Acknowledge, Command};
 pub use gaps::StoredOffsets;

@@ -12,7 +12,6 @@ use flumen_kafka::share::{Acknowledgement, SharePartition, ShareRequest};
 use flumen_model::node::limits::NAME_BYTES_MAX;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 /// The special epochs that open and close a session.
@@ -120,15 +119,10 @@ impl ShareSessions {
     }
 }
 
-/// If a later release hashes differently, a member's locks merely expire after a change of the leader.
-pub(crate) fn member_of(id: &str) -> Member {
-    Member(BuildHasherDefault::<DefaultHasher>::new().hash_one(id))
-}
-
 impl ShareSession {
     fn new(member: &str, connection_id: u64) -> ShareSession {
         ShareSession {
-            holder: Holder { member: member_of(member), connection: connection_id },
+            holder: Holder { member: Member::of_kafka_id(member), connection: connection_id },
             assigned: None,
             next_epoch: INITIAL_EPOCH,
             partitions: BTreeSet::new(),

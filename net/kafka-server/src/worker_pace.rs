@@ -4,6 +4,7 @@
 //! while it waits in the worker runs again elsewhere, and then out of order. So a worker gets only as many jobs
 //! as it has shown that it finishes well within their lock.
 
+use flumen_engine::shares::TIME_FOR_JOBS_MAX;
 use flumen_io::Mono;
 use std::time::Duration;
 
@@ -11,8 +12,6 @@ use std::time::Duration;
 const LOCK_DIVISOR: u32 = 4;
 /// It gets at most this many times the jobs from which its pace is known.
 const GROWTH: u64 = 4;
-/// A worker's time for several jobs ends here, like Kafka's default `max.poll.interval.ms`.
-const TIME_FOR_JOBS_MAX: Duration = Duration::from_secs(300);
 
 /// The measured pace of one share session.
 #[derive(Debug)]

@@ -5,8 +5,8 @@
 use super::consumer::Assigned;
 use super::consumer_settings::ConsumerSettings;
 use super::share_group::{
-    AlterShareGroup, DescribeShareGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat,
-    ShareMemberLiveness,
+    AlterShareGroup, DescribeShareGroups, ListLiveShareMembers, ShareGroup, ShareGroupDescription,
+    ShareHeartbeat, ShareMemberLiveness,
 };
 use crate::offsets::{Entry, OffsetAndMetadata, Protocol};
 use bytes::Bytes;
@@ -520,6 +520,7 @@ requests! {
     DescribeShareGroups -> Vec<Result<ShareGroupDescription>>;
     AlterShareGroup -> ShareGroup;
     ShareMemberLiveness -> u64;
+    ListLiveShareMembers -> Vec<(String, u64)>;
     ClearOffsets -> ();
     AlterGroupSettings -> ();
     ListGroupSettings -> Vec<(String, ConsumerSettings)>;

@@ -57,6 +57,13 @@ pub struct ShareMemberLiveness {
     pub member: String,
 }
 
+/// Requests the id of each member that counts as alive, with the response to its [`ShareMemberLiveness`].
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct ListLiveShareMembers {
+    /// The group's id.
+    pub group: String,
+}
+
 /// The description of a share group.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShareGroupDescription {

@@ -8,6 +8,7 @@ mod locks;
 
 pub use indexed::{IndexedJobs, Scan};
 pub use job_states::JobState;
+pub use locks::TIME_FOR_JOBS_MAX;
 
 use super::gaps::WindowGaps;
 use super::job_index::JobIndex;
@@ -19,6 +20,7 @@ use crate::offset_gaps::OffsetGaps;
 use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
 use locks::InheritedLocks;
 use rangemap::RangeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -40,6 +42,14 @@ pub(super) const DEAD_RANGES_MAX: usize = 5_000;
     rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord,
 )]
 pub struct Member(pub u64);
+
+impl Member {
+    /// The worker with a Kafka member id. If a later release hashes differently, a member's locks merely expire
+    /// after a change of the leader.
+    pub fn of_kafka_id(id: &str) -> Member {
+        Member(BuildHasherDefault::<DefaultHasher>::new().hash_one(id))
+    }
+}
 
 /// The holder of acquired records: a worker on a particular connection.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]

@@ -293,6 +293,7 @@ kinds! {
         82 ListGroupSettings;
         83 AuthenticatedHeartbeat;
         84 ShareMemberLiveness;
+        85 ListLiveShareMembers;
     }
 }
 

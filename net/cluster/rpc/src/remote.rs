@@ -501,6 +501,7 @@ fn is_idempotent(request: &AnyRequest) -> bool {
                 | AnyGroupRequest::DescribeShareGroups(_)
                 | AnyGroupRequest::AlterShareGroup(_)
                 | AnyGroupRequest::ShareMemberLiveness(_)
+                | AnyGroupRequest::ListLiveShareMembers(_)
                 | AnyGroupRequest::ListGroupSettings(_)
                 | AnyGroupRequest::AlterGroupSettings(_)
         ),

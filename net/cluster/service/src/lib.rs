@@ -14,6 +14,7 @@ mod dispatch;
 mod drive;
 mod fetch;
 mod fetch_waiter;
+mod inherited_locks;
 mod partition_requests;
 mod queue;
 mod queue_offsets;

@@ -58,6 +58,7 @@ impl<B: IoBackend> ShardService<B> {
         });
         drop(router.backend().spawn(service.clone().report_changes()));
         drop(router.backend().spawn(service.clone().run_dead_letter_writer()));
+        drop(router.backend().spawn(service.clone().keep_inherited_locks()));
         drop(router.backend().spawn(service.clone().abort_orphans()));
         service
     }

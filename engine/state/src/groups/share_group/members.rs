@@ -53,6 +53,10 @@ struct Member {
 }
 
 impl Member {
+    fn alive_ms(&self, now: Mono) -> u64 {
+        self.alive_until.since(now).as_millis() as u64
+    }
+
     fn assigned(&self) -> Assigned {
         let numbers = |stripe: &Stripe| {
             (stripe.first..stripe.partitions)
@@ -271,11 +275,18 @@ impl ShareMembers {
         Ok(())
     }
 
-    /// For how long a member counts as alive without another heartbeat.
-    pub fn alive_for(&self, request: &ShareMemberLiveness, now: Mono) -> Duration {
+    /// For how many milliseconds a member counts as alive without another heartbeat.
+    pub fn alive_ms(&self, request: &ShareMemberLiveness, now: Mono) -> u64 {
         let group = self.groups.get(request.group.as_str());
         let member = group.and_then(|group| group.members.get(request.member.as_str()));
-        member.map_or(Duration::ZERO, |member| member.alive_until.since(now))
+        member.map_or(0, |member| member.alive_ms(now))
+    }
+
+    /// The ids of a group's members that count as alive, and for how many more milliseconds they do.
+    pub fn list_live(&self, group: &str, now: Mono) -> Vec<(String, u64)> {
+        let members = self.groups.get(group).into_iter().flat_map(|group| &group.members);
+        let live = members.filter(|(_, member)| member.alive_until > now);
+        live.map(|(id, member)| (id.to_string(), member.alive_ms(now))).collect()
     }
 
     /// Whether a group has members.

@@ -1,13 +1,16 @@
 //! The replicated locks of an ordered queue. The leader commits a lock before it sends the job, so the next
 //! leader knows exactly which jobs may be running, and delivers all other keys at once.
 
-use super::{AT_ONCE, Acquired, Acquisitions, Holder, Slot, not_acquired};
+use super::{AT_ONCE, Acquired, Acquisitions, Holder, Member, Slot, not_acquired};
 use crate::shares::{Ledger, RecordState};
 use flumen_model::{Mono, Offset, Result};
 use rangemap::RangeMap;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
+
+/// A Kafka worker's time for several jobs ends here, like Kafka's default `max.poll.interval.ms`.
+pub const TIME_FOR_JOBS_MAX: Duration = Duration::from_secs(300);
 
 /// The locks that an earlier leader has granted. Each of them is an acquired slot too.
 #[derive(Clone, Debug)]
@@ -135,6 +138,27 @@ impl Acquisitions {
             .retain(|known| known.connection != connection && holders.contains_key(&known.connection));
         self.extended.extend(holders.get(&connection));
         holders.contains_key(&connection)
+    }
+
+    /// Whether a worker still holds a job from an earlier leader.
+    pub fn has_inherited_locks(&self) -> bool {
+        !self.inherited.is_empty()
+    }
+
+    /// Extends the locks from an earlier leader by the time for which their members count as alive. This leader
+    /// cannot know how many jobs a member's fetch had in all partitions, so it allows the time of the largest.
+    pub fn extend_inherited_locks(&mut self, alive_for: &BTreeMap<Member, Duration>, now: Mono) {
+        let mut extended = Vec::new();
+        for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
+            if let Slot::Acquired { holder, since, until, .. } = &mut slot
+                && self.inherited.contains(range.start)
+                && let Some(by) = alive_for.get(&holder.member)
+            {
+                *until = now.plus(*by).min(since.plus(TIME_FOR_JOBS_MAX)).max(*until);
+                extended.push((range.clone(), slot));
+            }
+        }
+        self.slots.extend(extended);
     }
 
     /// The states that replicate the locks from before the queue had its order; `None` once they are

@@ -36,8 +36,8 @@ use flumen_engine::groups::{
     CommittedOffset, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus,
     DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
     GroupDescription, GroupListing, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, LeaveGroup,
-    ListConsumerGroups, ListGroupSettings, ListGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat,
-    ShareMemberLiveness, SyncGroup, SyncResponse,
+    ListConsumerGroups, ListGroupSettings, ListGroups, ListLiveShareMembers, ShareGroup,
+    ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, SyncGroup, SyncResponse,
 };
 use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
@@ -119,9 +119,9 @@ archived! {
     ReleaseMarkers,
     DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
     ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs, CloseShareSession, DescribeDelivery,
-    ExtendLocks, ShareMemberLiveness,
+    ExtendLocks, ShareMemberLiveness, ListLiveShareMembers,
     // Responses.
-    JobPage, FinishedPage, (u64, u64),
+    JobPage, FinishedPage, (u64, u64), Vec<(String, u64)>,
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,
     Vec<Result<Option<TaskResult>>>, Vec<Result<Vec<(Offset, Offset)>>>,
     bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>,

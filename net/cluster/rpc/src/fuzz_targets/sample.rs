@@ -35,8 +35,9 @@ use flumen_engine::groups::{
     ConsumerHeartbeat, ConsumerSettings, ConsumerStatus, DeleteGroups, DeleteOffsets, DescribeConsumerGroups,
     DescribeGroups, DescribeShareGroups, FetchOffsets, GroupDescription, GroupListing, GroupStatus,
     Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, Joined, JoinedMember, LeaveGroup, LeavingMember,
-    ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription, Protocol, ShareChange, ShareGroup,
-    ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, SyncGroup, SyncResponse, TopicOffsets,
+    ListConsumerGroups, ListGroupSettings, ListGroups, ListLiveShareMembers, MemberDescription, Protocol,
+    ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, SyncGroup,
+    SyncResponse, TopicOffsets,
 };
 use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
@@ -257,6 +258,7 @@ structs! {
     ShareHeartbeat { group member epoch client_id client_host topics }
     DescribeShareGroups { groups }
     ShareMemberLiveness { group member }
+    ListLiveShareMembers { group }
     ShareGroupDescription { stored live is_partial }
     ShareGroup { settings topics }
     AlterShareGroup { group change }
@@ -325,7 +327,8 @@ one_of! {
         AnyGroupRequest::AlterShareGroup(Sample::draw(rng)), AnyGroupRequest::ClearOffsets(Sample::draw(rng)),
         AnyGroupRequest::AlterGroupSettings(Sample::draw(rng)),
         AnyGroupRequest::ListGroupSettings(Sample::draw(rng)),
-        AnyGroupRequest::ShareMemberLiveness(Sample::draw(rng)),;
+        AnyGroupRequest::ShareMemberLiveness(Sample::draw(rng)),
+        AnyGroupRequest::ListLiveShareMembers(Sample::draw(rng)),;
     AnyGroupResponse: rng =>
         AnyGroupResponse::JoinGroup(Sample::draw(rng)), AnyGroupResponse::SyncGroup(Sample::draw(rng)),
         AnyGroupResponse::Heartbeat(()),
@@ -341,7 +344,8 @@ one_of! {
         AnyGroupResponse::DescribeShareGroups(Sample::draw(rng)),
         AnyGroupResponse::AlterShareGroup(Sample::draw(rng)), AnyGroupResponse::ClearOffsets(()),
         AnyGroupResponse::AlterGroupSettings(()), AnyGroupResponse::ListGroupSettings(Sample::draw(rng)),
-        AnyGroupResponse::ShareMemberLiveness(Sample::draw(rng)),;
+        AnyGroupResponse::ShareMemberLiveness(Sample::draw(rng)),
+        AnyGroupResponse::ListLiveShareMembers(Sample::draw(rng)),;
 }
 
 impl Sample for () {

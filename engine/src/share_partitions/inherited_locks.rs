@@ -1,0 +1,54 @@
+//! The locks that a shard's partitions have inherited from earlier leaders, for the task that extends them.
+
+use super::SharePartitions;
+use crate::partition::Partition;
+use crate::shares::Member;
+use flumen_io::IoBackend;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+impl<B: IoBackend> SharePartitions<B> {
+    /// Waits until partitions have inherited locks, and returns them by share group. `None` when the shard ends.
+    pub async fn with_inherited_locks(&self) -> Option<BTreeMap<Box<str>, Vec<Rc<Partition<B>>>>> {
+        while !self.shard.is_closing() {
+            let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            let raft_groups = self.raft_groups.borrow().clone();
+            for partition in
+                raft_groups.iter().filter_map(|raft_group| self.shard.partition(*raft_group).ok())
+            {
+                for share in partition.share_names() {
+                    if self.has_inherited_locks(&partition, &share) {
+                        found.entry(share).or_default().push(partition.clone());
+                    }
+                }
+            }
+            if !found.is_empty() {
+                return Some(found);
+            }
+            self.locks_inherited.notified().await;
+        }
+        None
+    }
+
+    fn has_inherited_locks(&self, partition: &Partition<B>, share: &str) -> bool {
+        let now = self.delivery_time();
+        let has =
+            partition.with_acquisitions(share, now, |acquisitions, _, _| acquisitions.has_inherited_locks());
+        matches!(has, Ok(Some(true)))
+    }
+
+    /// Extends inherited locks by the time for which their members count as alive.
+    pub fn extend_inherited_locks(
+        &self,
+        partition: &Partition<B>,
+        share: &str,
+        alive_for: &BTreeMap<Member, Duration>,
+    ) {
+        let now = self.delivery_time();
+        // After an error the partition has another leader, which inherits the locks in turn.
+        let _ = partition.with_acquisitions(share, now, |acquisitions, _, _| {
+            acquisitions.extend_inherited_locks(alive_for, now.mono)
+        });
+    }
+}
