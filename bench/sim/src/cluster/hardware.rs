@@ -140,6 +140,11 @@ async fn move_leaders(context: Rc<ClusterContext>) {
     }
 }
 
+/// Starts or ends the maintenance of the node with an index.
+pub(super) async fn set_maintenance(context: &ClusterContext, node: usize, is_on: bool) {
+    set(context, Some(NodeId(node as u32 + 1)), MAINTENANCE, &is_on.to_string()).await;
+}
+
 /// Tries each node once.
 async fn set(context: &ClusterContext, node: Option<NodeId>, key: &str, value: &str) {
     context.log(|| format!("ADMIN: {key}={value} for {node:?}"));

@@ -1,9 +1,9 @@
 //! An ordered queue whose workers are slow and lose single connections, but never fail. It runs after the
-//! faults have ended, so no run of a job may overlap the next job with its key.
+//! faults have ended, with planned leader changes only, so no run of a job may overlap the next job with its key.
 
 use super::context::ClusterContext;
 use super::partition_client::PartitionClient;
-use super::{RECOVERY_TIMEOUT, extra_topic, verify};
+use super::{RECOVERY_TIMEOUT, extra_topic, hardware, verify};
 use crate::oracle::Invariant;
 use crate::rng;
 use flumen_client::WorkerSettings;
@@ -116,13 +116,15 @@ impl HealthyWorkers {
     }
 
     /// A share consumer with librdkafka's defaults: it requests 500 jobs, runs them one at a time, and accepts
-    /// them with its next fetch. Sometimes its jobs become slower, or it loses the connection of its session.
+    /// them with its next fetch. Sometimes its jobs become slower, the leader changes, or it loses the
+    /// connection of its session.
     async fn work_without_renewals(self: Rc<Self>, number: u32) {
         let mut rng = rng::stream(self.context.plan.seed, 0x7300 + u64::from(number));
         let heartbeats = self.context.backend.spawn(self.clone().send_heartbeats(number));
         let mut client = partition_client(&self.context);
         let mut epoch = 0;
         let mut finished: Vec<AcknowledgementBatch> = Vec::new();
+        let mut leader_changes = Vec::new();
         while !self.is_over.get() {
             let partition =
                 FetchPartition::default().with_acknowledgement_batches(std::mem::take(&mut finished));
@@ -153,6 +155,9 @@ impl HealthyWorkers {
                 part.acquired_records.iter().map(|run| run.last_offset - run.first_offset + 1).sum();
             if job_time * jobs as u32 > LOCK {
                 self.context.count("healthy workers: fetches that outlast their lock", 1);
+                if rng.coin() {
+                    leader_changes.push(self.context.backend.spawn(self.clone().move_leader(client.node())));
+                }
             }
             for acquired in part.acquired_records {
                 for offset in acquired.first_offset..=acquired.last_offset {
@@ -171,6 +176,17 @@ impl HealthyWorkers {
             }
         }
         heartbeats.await;
+        for change in leader_changes {
+            change.await;
+        }
+    }
+
+    /// Takes the leaderships from a node for a moment, as a rolling restart does.
+    async fn move_leader(self: Rc<Self>, node: usize) {
+        hardware::set_maintenance(&self.context, node, true).await;
+        self.context.backend.sleep(LOCK).await;
+        hardware::set_maintenance(&self.context, node, false).await;
+        self.context.count("healthy workers: leader changes during a fetch", 1);
     }
 
     async fn send_heartbeats(self: Rc<Self>, number: u32) {
