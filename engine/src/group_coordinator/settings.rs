@@ -23,6 +23,11 @@ impl<B: IoBackend> GroupCoordinator<B> {
         self.commit(&Command::UpdateSettings(update)).await.map(drop)
     }
 
+    /// The stored settings for a group's name, according to this node's state.
+    pub fn settings_of(&self, group: &str) -> ConsumerSettings {
+        self.offsets.with(|offsets| offsets.group_settings().get(group).cloned().unwrap_or_default())
+    }
+
     pub(super) fn list_group_settings(&self, request: &ListGroupSettings) -> Vec<(String, ConsumerSettings)> {
         let all = self.offsets.with(|offsets| offsets.group_settings().clone());
         let entry = |(group, settings): (&SubscriptionName, &ConsumerSettings)| {

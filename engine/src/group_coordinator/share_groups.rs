@@ -3,8 +3,8 @@
 
 use super::{GroupCoordinator, events};
 use crate::groups::{
-    AlterShareGroup, AnyGroupRequest, HeartbeatResponse, Settings, ShareChange, ShareGroup,
-    ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMembers, check_named,
+    AlterGroupSettings, AlterShareGroup, AnyGroupRequest, HeartbeatResponse, Settings, ShareChange,
+    ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMembers, check_named,
 };
 use crate::offsets::{Command, Generation, Offsets, SetGeneration, Subscription, SubscriptionName};
 use flumen_io::local::Notify;
@@ -89,6 +89,19 @@ impl<B: IoBackend> GroupCoordinator<B> {
         let _lock = self.shares.lock_group(&request.group).await;
         self.offsets.check_serving()?;
         let before = self.share_group(&request.group);
+        let stored = self.settings_of(&request.group);
+        let base = before.clone().unwrap_or_else(|| ShareGroup::with_kept_settings(&stored));
+        let mut after = base.altered(&request.change)?;
+
+        // A script that cleans up after a deleted group must not create it again.
+        if before.is_none() && request.change.only_removes_settings() {
+            let updates = after.updates_to_keep_settings(&stored);
+            if !updates.is_empty() {
+                self.alter_group_settings(AlterGroupSettings { group: request.group.clone(), updates })
+                    .await?;
+            }
+            return Ok(after);
+        }
         if before.is_none() && self.is_consumer_group(&group) {
             let message = format!(
                 "{group} is a consumer group; choose another name for the share group, or delete the \
@@ -96,7 +109,6 @@ impl<B: IoBackend> GroupCoordinator<B> {
             );
             return Err(Error::new(Code::UnknownGroup, message));
         }
-        let mut after = before.clone().unwrap_or_default().altered(&request.change)?;
         after.update_partition_counts(&self.shard().view(), self.now().wall);
         if before.as_ref() == Some(&after) {
             return self.confirm_leadership().await.map(|()| after);

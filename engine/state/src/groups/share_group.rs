@@ -2,6 +2,7 @@
 //! durable. Acknowledgements are stored with each partition ([`crate::shares`]), and `members` are kept in
 //! memory only.
 
+mod kept_settings;
 mod members;
 mod partition_counts;
 mod settings;
@@ -113,6 +114,13 @@ pub enum ShareChange {
     RemoveTopics(Vec<TopicId>),
     /// Changes settings atomically.
     Settings(Vec<(String, Change)>),
+}
+
+impl ShareChange {
+    /// Whether it only restores the defaults of settings.
+    pub fn only_removes_settings(&self) -> bool {
+        matches!(self, ShareChange::Settings(changes) if changes.iter().all(|(_, one)| *one == Change::Unset))
+    }
 }
 
 /// The coordinator's durable state of a share group.

@@ -3,12 +3,14 @@
 
 use crate::ShardService;
 use crate::queue::AcquireMode;
-use flumen_engine::groups::{AnyGroupRequest, DeleteGroups, DescribeShareGroups};
+use flumen_engine::groups::{
+    AlterGroupSettings, AnyGroupRequest, DeleteGroups, DescribeShareGroups, ShareGroup,
+};
 use flumen_engine::metadata::Command;
 use flumen_engine::shares::Share;
 use flumen_engine::{Feature, Partition};
 use flumen_io::IoBackend;
-use flumen_model::Result;
+use flumen_model::{Kind, Result};
 use flumen_rpc::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, ChangeMetadata, CloseShareSession, CountShared,
     ExtendLocks, QueueStatus, ResetShared, single_result,
@@ -135,9 +137,31 @@ impl<B: IoBackend> ShardService<B> {
                 .await?,
         ) {
             let router = self.router()?;
-            let topics = shared.without_members()?.topics;
-            router.forget_shared(&self.shard.view(), &groups[0], &topics).await?;
+            let stored = shared.without_members()?;
+            match self.keep_settings(&groups[0], &stored).await {
+                Ok(()) => {}
+                Err(error) if matches!(error.kind(), Kind::Retry | Kind::NotLeader) => return Err(error),
+                // A deletion is the remedy for a reached limit, and must also work beside old nodes.
+                Err(error) => tracing::warn!(group = ?groups[0], %error,
+                    "failed to keep the settings of a deleted share group; set them again before it is used"),
+            }
+            router.forget_shared(&self.shard.view(), &groups[0], &stored.topics).await?;
         }
         single_result(self.shard.require_group_coordinator()?.request(DeleteGroups { groups }).await?)
+    }
+
+    /// Stores a share group's settings for the next one with its name.
+    async fn keep_settings(&self, name: &str, group: &ShareGroup) -> Result<()> {
+        let coordinator = self.shard.require_group_coordinator()?;
+        let updates = group.updates_to_keep_settings(&coordinator.settings_of(name));
+        if updates.is_empty() {
+            return Ok(());
+        }
+        let view = self.shard.view();
+        if view.is_cluster() && !Feature::GroupSettings.is_in(view.features()) {
+            let finalize = Command::FinalizeFeatures { features: Feature::GroupSettings.bit() };
+            self.router()?.call_controller(ChangeMetadata(Box::new(finalize))).await?;
+        }
+        coordinator.request(AlterGroupSettings { group: name.to_owned(), updates }).await
     }
 }

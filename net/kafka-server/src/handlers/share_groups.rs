@@ -69,7 +69,7 @@ pub(super) async fn share_heartbeat<B: IoBackend>(
         .with_assignment(assignment)
 }
 
-async fn share_group<B: IoBackend>(
+pub(super) async fn share_group<B: IoBackend>(
     context: &RequestContext<B>,
     group: &str,
 ) -> Result<ShareGroupDescription> {
@@ -79,10 +79,7 @@ async fn share_group<B: IoBackend>(
 }
 
 /// The durable state of a share group, or the default if it does not exist yet.
-pub(super) async fn stored_share_group<B: IoBackend>(
-    context: &RequestContext<B>,
-    group: &str,
-) -> Result<ShareGroup> {
+async fn stored_share_group<B: IoBackend>(context: &RequestContext<B>, group: &str) -> Result<ShareGroup> {
     or_default(share_group(context, group).await.map(|group| group.stored))
 }
 

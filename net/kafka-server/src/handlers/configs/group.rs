@@ -1,14 +1,14 @@
 //! Settings of consumer groups (`consumer.*`) and share groups (`share.*`). Both may be set before the group
-//! has had a member; a share setting creates the share group.
+//! has had a member; a share setting creates the share group. Both remain after the group is deleted.
 
 use super::ConfigEntry;
 use crate::context::RequestContext;
 use crate::handlers::share_fetch::isolation::lease_on;
-use crate::handlers::share_groups::{alter_share_group, stored_share_group};
+use crate::handlers::share_groups::{alter_share_group, share_group};
 use flumen_engine::Feature;
 use flumen_engine::groups::{
     AlterGroupSettings, CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSettings, ListGroupSettings,
-    SHARE_SETTINGS, ShareChange, check_named,
+    SHARE_SETTINGS, ShareChange, ShareGroup, check_named,
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::offsets::SubscriptionName;
@@ -35,7 +35,7 @@ pub(super) async fn group_settings<B: IoBackend>(
     name: &str,
 ) -> Result<Vec<ConfigEntry>> {
     let consumer = consumer_settings_of(context, name).await?;
-    let share = stored_share_group(context, name).await?;
+    let share = share_settings_of(context, name, &consumer).await?;
     let of_consumers = CONSUMER_SETTINGS.iter().map(|setting| {
         let own = consumer.get(setting.key).map(|value| value.to_string());
         config_entry(setting.key, own, (setting.default.to_string(), SettingType::Int), setting.about)
@@ -70,6 +70,18 @@ async fn consumer_settings_of<B: IoBackend>(
     Ok(consumer_settings(context, Some(group)).await?.pop().map(|(_, settings)| settings).unwrap_or_default())
 }
 
+/// The share group, or else the settings that were kept for its name.
+async fn share_settings_of<B: IoBackend>(
+    context: &RequestContext<B>,
+    group: &str,
+    stored: &ConsumerSettings,
+) -> Result<ShareGroup> {
+    match share_group(context, group).await {
+        Err(error) if error.code == Code::UnknownGroup => Ok(ShareGroup::with_kept_settings(stored)),
+        described => described.map(|group| group.stored),
+    }
+}
+
 /// Changes a group's settings. A request that is invalid or changes nothing creates no group and enables no
 /// feature.
 pub(super) async fn alter_group<B: IoBackend>(
@@ -84,12 +96,13 @@ pub(super) async fn alter_group<B: IoBackend>(
     let unset = keys.filter(|_| replace).map(|key| (key.to_owned(), Change::Unset));
     let (of_consumers, of_share_group): (Vec<_>, Vec<_>) =
         unset.chain(changes).partition(|(key, _)| key.starts_with(CONSUMER_SETTINGS_PREFIX));
-    let updates = consumer_settings_of(context, name).await?.updates_for(&of_consumers)?;
+    let consumer = consumer_settings_of(context, name).await?;
+    let updates = consumer.updates_for(&of_consumers)?;
     if !updates.is_empty() {
         check_named(name)?;
         SubscriptionName::of_group(name)?;
     }
-    let before = stored_share_group(context, name).await?;
+    let before = share_settings_of(context, name, &consumer).await?;
     let change = ShareChange::Settings(of_share_group);
     let after = before.clone().altered(&change)?;
     if after != before && !validate_only {

@@ -87,6 +87,38 @@ fn an_empty_group_stays_until_it_is_reset_or_deleted_and_then_leaves_no_state() 
 }
 
 #[test]
+fn a_group_that_is_deleted_to_start_again_keeps_its_settings() {
+    on_a_node(|fixture| async move {
+        fixture.create(1, &[]).await;
+        fixture.produce(0, 5).await;
+        assert_eq!(fixture.set_group("crew", EARLIEST).await, 0);
+        for _ in 0..2 {
+            assert_eq!(fixture.member("crew").await.acquire(9, 0).await, [(0, 0, 4, 1)]);
+            assert_eq!(fixture.delete("crew").await, 0);
+            assert_eq!(fixture.own_setting("crew", EARLIEST.0).await.as_deref(), Some(EARLIEST.1));
+        }
+
+        assert_eq!(fixture.unset_group("crew", EARLIEST.0).await, 0);
+        assert_eq!(fixture.own_setting("crew", EARLIEST.0).await, None);
+        assert_eq!(fixture.delete("crew").await, NO_SUCH_GROUP, "removing a setting has made no group");
+        assert_eq!(fixture.member("crew").await.acquire(9, 0).await, []);
+    });
+}
+
+#[test]
+fn a_setting_that_is_removed_before_a_second_deletion_does_not_return() {
+    on_a_node(|fixture| async move {
+        fixture.create(1, &[]).await;
+        assert_eq!((fixture.set_group("crew", EARLIEST).await, fixture.delete("crew").await), (0, 0));
+        assert_eq!(fixture.set_group("crew", ("share.delivery.count.limit", "3")).await, 0);
+        assert_eq!(fixture.own_setting("crew", EARLIEST.0).await.as_deref(), Some(EARLIEST.1));
+        assert_eq!((fixture.unset_group("crew", EARLIEST.0).await, fixture.delete("crew").await), (0, 0));
+        assert_eq!(fixture.own_setting("crew", EARLIEST.0).await, None);
+        assert_eq!(fixture.commit("crew").await, 0, "the name is free for a consumer group");
+    });
+}
+
+#[test]
 fn an_admin_cannot_make_a_queue_skip_records_or_redeliver_acknowledged_ones() {
     on_a_node(|fixture| async move {
         fixture.create(1, &QUEUE).await;

@@ -69,12 +69,32 @@ impl Fixture {
         self.set(32, group, setting).await
     }
 
+    pub(crate) async fn unset_group(&self, group: &str, key: &str) -> i16 {
+        self.alter(32, group, AlterableConfig::default().with_name(text(key)).with_config_operation(1)).await
+    }
+
+    /// The value of a group's setting, unless it is the default.
+    pub(crate) async fn own_setting(&self, group: &str, key: &str) -> Option<String> {
+        let resource = describe_configs_request::DescribeConfigsResource::default()
+            .with_resource_type(32)
+            .with_resource_name(text(group))
+            .with_configuration_keys(Some(vec![text(key)]));
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let response: DescribeConfigsResponse = self.admin.call(Api::DescribeConfigs, &request).await;
+        let entry = &response.results[0].configs[0];
+        entry.value.as_ref().filter(|_| entry.config_source != 5).map(|value| value.to_string())
+    }
+
     pub(crate) async fn set_topic(&self, setting: (&str, &str)) {
         assert_eq!(self.set(2, TOPIC, setting).await, 0);
     }
 
     async fn set(&self, kind: i8, of: &str, (key, value): (&str, &str)) -> i16 {
         let config = AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)));
+        self.alter(kind, of, config).await
+    }
+
+    async fn alter(&self, kind: i8, of: &str, config: AlterableConfig) -> i16 {
         let resource = AlterConfigsResource::default().with_resource_type(kind).with_resource_name(text(of));
         let request = IncrementalAlterConfigsRequest::default()
             .with_resources(vec![resource.with_configs(vec![config])]);
