@@ -66,6 +66,11 @@ fn are_enough(remaining: &[&ReplicaReport]) -> bool {
     // The replica that has applied the most knows the latest configuration.
     let Some(newest) = complete.iter().max_by_key(|one| one.applied) else { return false };
 
+    // A replica that knows no voters cannot show a majority.
+    if newest.voters.is_empty() {
+        return false;
+    }
+
     // A joint configuration has two sets of voters, and needs a majority of each.
     for voters in &newest.voters {
         let complete_voters = complete.iter().filter(|one| voters.contains(&one.replica)).count();
