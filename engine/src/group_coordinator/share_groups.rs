@@ -166,11 +166,21 @@ impl<B: IoBackend> GroupCoordinator<B> {
     }
 
     pub(super) fn share_member_alive_ms(&self, request: &ShareMemberLiveness, now: Mono) -> u64 {
-        self.shares.members.borrow().alive_ms(request, now)
+        self.shares.members.borrow().alive_ms(request, now).max(self.time_to_rejoin_ms(&request.group, now))
     }
 
-    pub(super) fn live_share_members(&self, group: &str, now: Mono) -> Vec<(String, u64)> {
-        self.shares.members.borrow().list_live(group, now)
+    pub(super) fn live_share_members(&self, group: &str, now: Mono) -> (Vec<(String, u64)>, u64) {
+        (self.shares.members.borrow().list_live(group, now), self.time_to_rejoin_ms(group, now))
+    }
+
+    /// The time for which the members of the previous coordinator count as alive without a heartbeat. A queue
+    /// that has only native workers has no share group here.
+    fn time_to_rejoin_ms(&self, group: &str, now: Mono) -> u64 {
+        if self.is_share_group(group) {
+            self.shares.partial_until.get().since(now).as_millis() as u64
+        } else {
+            0
+        }
     }
 
     pub(super) fn describe_share_group(&self, group: &str, now: Mono) -> Result<ShareGroupDescription> {

@@ -9,8 +9,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 impl<B: IoBackend> SharePartitions<B> {
-    /// Waits until partitions have inherited locks, and returns them by share group. `None` when the shard ends.
-    pub async fn with_inherited_locks(&self) -> Option<BTreeMap<Box<str>, Vec<Rc<Partition<B>>>>> {
+    /// Waits until partitions have inherited locks, and returns those partitions by share group. `None`
+    /// when the shard ends.
+    pub async fn wait_for_inherited_locks(&self) -> Option<BTreeMap<Box<str>, Vec<Rc<Partition<B>>>>> {
         while !self.shard.is_closing() {
             let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
             let raft_groups = self.raft_groups.borrow().clone();
@@ -43,7 +44,7 @@ impl<B: IoBackend> SharePartitions<B> {
         &self,
         partition: &Partition<B>,
         share: &str,
-        alive_for: &BTreeMap<Member, Duration>,
+        alive_for: impl Fn(Member) -> Duration,
     ) {
         let now = self.delivery_time();
         // After an error the partition has another leader, which inherits the locks in turn.

@@ -7,7 +7,7 @@
 use flumen_engine::groups::ShareMemberLiveness;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
-use flumen_model::{RaftGroupId, ShardId};
+use flumen_model::{Code, RaftGroupId, ShardId};
 use flumen_rpc::{ExtendLocks, Router};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(250);
 /// The time between two extensions of a worker's locks, and the longest wait for the coordinator.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The extension for a connected worker while the coordinator does not respond.
+/// The extension while the coordinator does not respond.
 const WITHOUT_COORDINATOR: Duration = Duration::from_secs(5);
 
 /// The unfinished jobs of one share session.
@@ -103,8 +103,9 @@ impl<B: IoBackend> LockKeeper<B> {
         let request = self.backend.spawn(self.router.call_coordinator(jobs.member.clone()));
         match timeout(&self.backend, INTERVAL, request).await {
             Ok(Ok(alive_ms)) => Duration::from_millis(alive_ms),
-            _ if jobs.is_connected => WITHOUT_COORDINATOR,
-            _ => Duration::ZERO,
+            // A coordinator of an earlier release never responds, so a dead worker would keep its locks.
+            Ok(Err(error)) if error.code == Code::Unsupported && !jobs.is_connected => Duration::ZERO,
+            _ => WITHOUT_COORDINATOR,
         }
     }
 }

@@ -520,7 +520,7 @@ requests! {
     DescribeShareGroups -> Vec<Result<ShareGroupDescription>>;
     AlterShareGroup -> ShareGroup;
     ShareMemberLiveness -> u64;
-    ListLiveShareMembers -> Vec<(String, u64)>;
+    ListLiveShareMembers -> (Vec<(String, u64)>, u64);
     ClearOffsets -> ();
     AlterGroupSettings -> ();
     ListGroupSettings -> Vec<(String, ConsumerSettings)>;

@@ -48,8 +48,8 @@ pub struct DescribeShareGroups {
     pub groups: Vec<String>,
 }
 
-/// Requests for how many more milliseconds a member counts as alive without another heartbeat. It is 0 for an
-/// unknown member.
+/// Requests the time for which a member counts as alive without another heartbeat, in milliseconds. It is 0 for
+/// an unknown member, unless the coordinator is so new that the member may not have found it yet.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShareMemberLiveness {
     /// The group's id.
@@ -58,7 +58,8 @@ pub struct ShareMemberLiveness {
     pub member: String,
 }
 
-/// Requests the id of each member that counts as alive, with the response to its [`ShareMemberLiveness`].
+/// Requests [`ShareMemberLiveness`] for a whole group. The response has the id and time of each live member,
+/// and the time of all others.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ListLiveShareMembers {
     /// The group's id.

@@ -25,7 +25,7 @@ impl ShareGroup {
         removed.chain(added).collect()
     }
 
-    /// It leaves out the partition counts, which belong to the group's progress.
+    /// The settings as `KEY=VALUE`, without the partition counts, which belong to the group's progress.
     fn rows(&self) -> BTreeSet<String> {
         let keys = SHARE_SETTINGS.iter().map(|setting| setting.key);
         keys.filter_map(|key| Some(format!("{key}={}", self.setting(key)?))).collect()

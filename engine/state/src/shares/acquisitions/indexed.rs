@@ -303,8 +303,8 @@ impl IndexedJobs<'_> {
     }
 
     /// Lets a Kafka member first get the jobs again that it holds from an earlier leader or connection.
-    /// Kafka's clients drop the acknowledgements of those, so their keys would wait until the locks expire. No other worker
-    /// may have them, because the member may still be running them.
+    /// Kafka's clients drop the acknowledgements of those, so their keys would wait until the locks expire.
+    /// No other worker may have them, because the member may still be running them.
     pub fn resume(&mut self, member: Option<Holder>) {
         self.resumed = member.filter(|member| self.inherited_by(*member).next().is_some());
     }

@@ -5,11 +5,11 @@ use super::{AT_ONCE, Acquired, Acquisitions, Holder, Member, Slot, not_acquired}
 use crate::shares::{Ledger, RecordState};
 use flumen_model::{Mono, Offset, Result};
 use rangemap::RangeMap;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-/// A Kafka worker's time for several jobs ends here, like Kafka's default `max.poll.interval.ms`.
+/// The longest time for which a Kafka worker's locks are extended. It is Kafka's default `max.poll.interval.ms`.
 pub const TIME_FOR_JOBS_MAX: Duration = Duration::from_secs(300);
 
 /// The locks that an earlier leader has granted. Each of them is an acquired slot too.
@@ -124,20 +124,34 @@ impl Acquisitions {
     /// whether the connection holds any.
     pub fn extend_locks(&mut self, connection: u64, to: Mono, held_max: Duration) -> bool {
         let mut extended = Vec::new();
-        let mut holders = BTreeMap::new();
+        let mut owner = None;
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
-            let Slot::Acquired { holder, since, until, .. } = &mut slot else { continue };
-            holders.insert(holder.connection, *holder);
-            if holder.connection == connection {
+            if let Slot::Acquired { holder, since, until, .. } = &mut slot
+                && holder.connection == connection
+            {
+                owner = Some(*holder);
                 *until = to.min(since.plus(held_max)).max(*until);
                 extended.push((range.clone(), slot));
             }
         }
         self.slots.extend(extended);
-        self.extended
-            .retain(|known| known.connection != connection && holders.contains_key(&known.connection));
-        self.extended.extend(holders.get(&connection));
-        holders.contains_key(&connection)
+        if let Some(holder) = owner.filter(|holder| !self.extended.contains(holder)) {
+            self.note_extended(holder);
+        }
+        owner.is_some()
+    }
+
+    /// Adds a session to the extended ones. Those without locks are removed only once they are the majority,
+    /// because that takes a pass over all slots.
+    fn note_extended(&mut self, holder: Holder) {
+        if self.extended.len() > 2 * self.slots.len() {
+            let holding = BTreeSet::from_iter(self.slots.iter().filter_map(|(_, slot)| match slot {
+                Slot::Acquired { holder, .. } => Some(holder.connection),
+                _ => None,
+            }));
+            self.extended.retain(|known| holding.contains(&known.connection));
+        }
+        self.extended.push(holder);
     }
 
     /// Whether a worker still holds a job from an earlier leader.
@@ -146,15 +160,14 @@ impl Acquisitions {
     }
 
     /// Extends the locks from an earlier leader by the time for which their members count as alive. This leader
-    /// cannot know how many jobs a member's fetch had in all partitions, so it allows the time of the largest.
-    pub fn extend_inherited_locks(&mut self, alive_for: &BTreeMap<Member, Duration>, now: Mono) {
+    /// cannot know how many jobs a member holds in other partitions, so the limit is [`TIME_FOR_JOBS_MAX`].
+    pub fn extend_inherited_locks(&mut self, alive_for: impl Fn(Member) -> Duration, now: Mono) {
         let mut extended = Vec::new();
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
             if let Slot::Acquired { holder, since, until, .. } = &mut slot
                 && self.inherited.contains(range.start)
-                && let Some(by) = alive_for.get(&holder.member)
             {
-                *until = now.plus(*by).min(since.plus(TIME_FOR_JOBS_MAX)).max(*until);
+                *until = now.plus(alive_for(holder.member)).min(since.plus(TIME_FOR_JOBS_MAX)).max(*until);
                 extended.push((range.clone(), slot));
             }
         }

@@ -1,7 +1,6 @@
 //! Tests of an ordered queue's locks across a change of the leader.
 
 use super::*;
-use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::ops::Range;
 
@@ -89,8 +88,8 @@ fn a_job_that_was_not_sent_is_ready_again_unless_an_earlier_leader_has_sent_it()
 fn an_inherited_lock_lasts_while_its_member_is_alive_but_at_most_five_minutes() {
     let mut acquisitions = Leader::successor().acquisitions;
     let mut extend = |member: Holder, now| {
-        let alive_for = BTreeMap::from([(member.member, Duration::from_secs(5))]);
-        acquisitions.extend_inherited_locks(&alive_for, at(now).mono);
+        let alive_for = |other| Duration::from_secs(if other == member.member { 5 } else { 0 });
+        acquisitions.extend_inherited_locks(alive_for, at(now).mono);
         let expiry =
             (now..).step_by(10).find(|time| !acquisitions.expired(None, &ORDERED, at(*time)).is_empty());
         expiry.unwrap()

@@ -2,6 +2,7 @@
 
 use crate::common::kafka::KafkaClient;
 use crate::share_groups::fixture::*;
+use flumen_io::mem::MemWorld;
 
 /// A member that holds the jobs 1 to 4 with locks of 10 s, and its heartbeat epoch.
 async fn member_with_four_jobs(fixture: &Fixture) -> (Member, i32) {
@@ -72,5 +73,23 @@ fn a_member_that_has_reconnected_keeps_its_jobs_and_gets_them_again_in_its_next_
         assert_eq!(member.acquire(500, 0).await, [(0, 1, 1, 1)]);
         assert_eq!(member.acknowledge(1, 1, &[ACCEPT]).await, 0);
         assert_eq!(member.acquire(500, 0).await, [(0, 2, 4, 1)]);
+    });
+}
+
+#[test]
+fn a_member_keeps_its_jobs_until_it_could_have_found_a_new_coordinator() {
+    let world = MemWorld::new();
+    in_world(&world, |fixture| async move {
+        fixture.create(1, &[QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "2000")]).await;
+        fixture.produce(0, 1).await;
+        let mut member = fixture.member(TOPIC).await;
+        member.heartbeat(0).await;
+        assert_eq!(member.acquire(500, 100).await, [(0, 0, 0, 1)]);
+    });
+    in_world(&world, |fixture| async move {
+        fixture.sleep_ms(8000).await;
+        assert!(!has_free_job(&fixture).await);
+        fixture.sleep_ms(3000).await;
+        assert!(has_free_job(&fixture).await);
     });
 }
