@@ -170,6 +170,9 @@ pub struct Acquisitions {
     /// delivery count.
     unread: OffsetRanges,
     inherited: InheritedLocks,
+    /// When the leader last checked whether the holders of the inherited locks are alive. Such a lock expires
+    /// only by that time, so a late check cannot cost a live worker its jobs.
+    inherited_checked_at: Mono,
     /// The Kafka sessions whose locks the node has extended. Some may hold none any more.
     extended: Vec<Holder>,
     /// The unfinished records whose last delivery ended without an acknowledgement, as when a worker crashes.
@@ -203,6 +206,7 @@ impl Acquisitions {
             index: None,
             unread,
             inherited,
+            inherited_checked_at: now,
             extended: Vec::new(),
             abandoned: OffsetRanges::default(),
             has_replicated_locks: false,
@@ -484,7 +488,7 @@ impl Acquisitions {
         let state = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
             // Its connection was to an earlier leader, whose response may never have reached the worker.
             Slot::Acquired { until, deliveries, .. } if self.inherited.contains(range.start) => (until
-                <= now.mono)
+                <= self.inherited_checked_at)
                 .then(|| (range.clone(), state(AcknowledgeType::Return, deliveries, rules, now.wall))),
             Slot::Acquired { holder, deliveries, .. } if ended == Some(holder.connection) => {
                 Some((range.clone(), state(AcknowledgeType::Release(Some(0)), deliveries, rules, now.wall)))

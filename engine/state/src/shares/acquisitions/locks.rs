@@ -162,6 +162,7 @@ impl Acquisitions {
     /// Extends the locks from an earlier leader by the time for which their members count as alive. This leader
     /// cannot know how many jobs a member holds in other partitions, so the limit is [`TIME_FOR_JOBS_MAX`].
     pub fn extend_inherited_locks(&mut self, alive_for: impl Fn(Member) -> Duration, now: Mono) {
+        self.inherited_checked_at = now;
         let mut extended = Vec::new();
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
             if let Slot::Acquired { holder, since, until, .. } = &mut slot

@@ -69,8 +69,11 @@ fn only_a_new_session_of_its_member_gets_an_inherited_job_again() {
 
 #[test]
 fn an_inherited_lock_outlasts_its_connection_and_its_expiry_is_no_delivery() {
-    let acquisitions = Leader::successor().acquisitions;
+    let mut acquisitions = Leader::successor().acquisitions;
+    acquisitions.extend_inherited_locks(|_| Duration::ZERO, at(1049).mono);
     assert_eq!(acquisitions.expired(Some(1), &ORDERED, at(1049)), []);
+    assert_eq!(acquisitions.expired(None, &ORDERED, at(1050)), [], "its holder may be alive");
+    acquisitions.extend_inherited_locks(|_| Duration::ZERO, at(1050).mono);
     let returned = RecordState::Released { deliveries: 0, due: UnixMillis(0) };
     assert_eq!(acquisitions.expired(None, &ORDERED, at(1050)), [(run(0, 1), returned)]);
 }
@@ -86,15 +89,14 @@ fn a_job_that_was_not_sent_is_ready_again_unless_an_earlier_leader_has_sent_it()
 
 #[test]
 fn an_inherited_lock_lasts_while_its_member_is_alive_but_at_most_five_minutes() {
-    let mut acquisitions = Leader::successor().acquisitions;
-    let mut extend = |member: Holder, now| {
-        let alive_for = |other| Duration::from_secs(if other == member.member { 5 } else { 0 });
+    let is_held = |alive: Holder, now| {
+        let mut acquisitions = Leader::successor().acquisitions;
+        let alive_for = |member| Duration::from_secs(if member == alive.member { 5 } else { 0 });
         acquisitions.extend_inherited_locks(alive_for, at(now).mono);
-        let expiry =
-            (now..).step_by(10).find(|time| !acquisitions.expired(None, &ORDERED, at(*time)).is_empty());
-        expiry.unwrap()
+        acquisitions.expired(None, &ORDERED, at(now)).is_empty()
     };
-    assert_eq!(extend(holder(2), 1000), 1050);
-    assert_eq!(extend(holder(1), 1000), 6000);
-    assert_eq!(extend(holder(1), 300_000), 301_000);
+    assert!(!is_held(holder(2), 9000));
+    assert!(is_held(holder(1), 9000));
+    assert!(is_held(holder(1), 300_000));
+    assert!(!is_held(holder(1), 301_000));
 }
