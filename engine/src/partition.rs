@@ -2,6 +2,7 @@
 //! tracks the appends that wait for a commit, and decides what is readable. It does no I/O: the shard passes
 //! its Readys to the log.
 
+mod backpressure;
 mod command;
 mod compaction;
 mod conditional;
@@ -351,31 +352,6 @@ impl<B: IoBackend> Partition<B> {
             Role::Follower if is_sole_replica(&self.log) => Err(self.no_leader_yet()),
             Role::Follower => Err(self.not_leader()),
         }
-    }
-
-    /// Whether a batch of this size can be proposed without waiting. Also true for one that could never fit,
-    /// so that it gets its error.
-    pub(crate) fn has_capacity(&self, bytes: usize, limits: &Limits) -> bool {
-        // Just created or just elected: this replica will accept batches in a moment, and no other will.
-        // After an error, some Kafka clients would look for another leader and retry only after 5 seconds.
-        let is_starting = match self.role.get() {
-            Role::Follower => is_sole_replica(&self.log),
-            Role::NewLeader(_) => !self.stalled.get(),
-            Role::Leader(_) => false,
-        };
-        if is_starting && self.corruption().is_none() && !self.closed.get() {
-            return false;
-        }
-        let in_flight = self.in_flight_bytes.get();
-        let fits = in_flight + bytes <= limits.uncommitted_bytes_per_group_max
-            && self.driver.borrow().as_ref().is_none_or(|driver| driver.has_capacity(bytes));
-        in_flight == 0 || self.stalled.get() || fits
-    }
-
-    /// Marks the partition as stalled because its followers do not respond. Appends do not wait for it until
-    /// an entry commits.
-    pub(crate) fn mark_stalled(&self) {
-        self.stalled.set(!is_sole_replica(&self.log));
     }
 
     /// Whether the partition has sequence state for an idempotent producer.

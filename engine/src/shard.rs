@@ -5,6 +5,7 @@
 
 mod activity;
 mod apply_metadata;
+mod backpressure;
 mod boot;
 mod clock;
 mod committed_records;
@@ -75,21 +76,16 @@ use flumen_log::journal::frame_bytes;
 use flumen_log::recovery::OrphanFrames;
 use flumen_log::segment::SegmentCorruption;
 use flumen_log::{LogEvents, Pieces, RaftGroupLog, RollLimits, ShardLog};
-use flumen_model::node::limits::{
-    BLOCK_BYTES, FAILOVER_REPLICAS, Limits, ORDINARY_BATCH_BYTES_MAX, SHARED_BATCH_BYTES_MIN,
-};
+use flumen_model::node::limits::{FAILOVER_REPLICAS, Limits, SHARED_BATCH_BYTES_MIN};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::{Driver, Entry, ReplicaId, SnapshotPoint};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Duration;
 
 /// Small batches are packed into slabs of this size.
 const SLAB_BYTES: usize = 64 * 1024;
-/// The longest time for which a partition with unresponsive followers may delay appends to other partitions.
-const FOLLOWER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most bytes in one flush, not counting its last batch: a Ready is one atomic journal append, whose size
 /// is limited. Journal frame headers count too, since they are as large as the smallest batches.
 pub(crate) const UNFLUSHED_BYTES_MAX: usize = 256 * 1024;
@@ -312,61 +308,6 @@ impl<B: IoBackend> Shard<B> {
     pub fn partitions(&self) -> Vec<Rc<Partition<B>>> {
         let partitions = self.partitions.borrow();
         sorted_keys(&partitions).iter().map(|raft_group| partitions[raft_group].clone()).collect()
-    }
-
-    /// Whether the journal has capacity for an append of this size. If not, wait with
-    /// [`Shard::wait_for_capacity`].
-    pub fn admits(&self, bytes: usize) -> bool {
-        self.log.admits(bytes + BLOCK_BYTES)
-    }
-
-    /// Waits until appends become durable or the journal has capacity; may wake early.
-    pub async fn wait_for_capacity(&self) {
-        self.log.wait_for_capacity().await;
-    }
-
-    /// Whether a batch does not need [`Shard::wait_to_produce`].
-    pub fn can_produce(&self, raft_group: RaftGroupId, bytes: usize) -> bool {
-        bytes <= ORDINARY_BATCH_BYTES_MAX.min(self.batch_bytes_max)
-            && self.admits(bytes)
-            && self
-                .partitions
-                .borrow()
-                .get(&raft_group)
-                .is_none_or(|one| one.has_capacity(bytes, &self.limits))
-    }
-
-    /// Waits until the journal and the partition have capacity for a batch, and enables large batches in the
-    /// directory if it needs them. Flushes earlier proposals while it waits. Returns at once for a batch that
-    /// could never fit, so that it gets its error.
-    pub async fn wait_to_produce(&self, raft_group: RaftGroupId, bytes: usize) {
-        if bytes > self.batch_bytes_max {
-            return;
-        }
-        if bytes > ORDINARY_BATCH_BYTES_MAX {
-            self.enable_large_batches(raft_group, bytes).await;
-        }
-        let until = self.backend.now().plus(FOLLOWER_STALL_TIMEOUT);
-        loop {
-            let is_journal_full = !self.admits(bytes);
-            let partition = self.partitions.borrow().get(&raft_group).cloned();
-            if self.closing.get()
-                || !(is_journal_full
-                    || partition
-                        .as_ref()
-                        .is_some_and(|partition| !partition.has_capacity(bytes, &self.limits)))
-            {
-                return;
-            }
-            if !is_journal_full && self.backend.now() > until {
-                partition.iter().for_each(|partition| partition.mark_stalled());
-            }
-            self.flush();
-            match is_journal_full {
-                true => self.wait_for_capacity().await,
-                false => self.progress.notified().await,
-            }
-        }
     }
 
     /// Appends a batch. It is validated, assigned offsets and proposed immediately, so its order is fixed

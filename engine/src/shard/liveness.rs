@@ -169,6 +169,11 @@ impl PeerLiveness {
         message.max(self.heard.borrow().get(&place.0).copied()).unwrap_or(0)
     }
 
+    /// Like [`PeerLiveness::is_alive`], but a short silence does not count.
+    pub(super) fn is_reachable(&self, place: ShardAddress, now_ticks: u64) -> bool {
+        now_ticks.saturating_sub(self.heard_at(place)) <= DOWN_AFTER_TICKS
+    }
+
     /// Expires silent nodes and shards and lapsed sentinels. Returns whether a quiesced Raft group may rely
     /// on one, or has left out a node that is back.
     pub(super) fn expire(&self, now_ticks: u64) -> bool {

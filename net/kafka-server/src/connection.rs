@@ -65,6 +65,8 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) is_handling: Cell<bool>,
     /// The connection is about to close, and discards further requests.
     pub(crate) is_draining: Cell<bool>,
+    /// The client's batches that shards have parked.
+    pub(crate) parked_batches: Cell<usize>,
     /// When memory was reserved for the large request that is arriving.
     pub(crate) receiving_since: Cell<Option<Mono>>,
     /// The start of the pending read for that request, and the budget that holds its memory.
@@ -95,6 +97,7 @@ impl<B: IoBackend> Connection<B> {
             writing_bytes: Cell::new(0),
             is_handling: Cell::new(false),
             is_draining: Cell::new(false),
+            parked_batches: Cell::new(0),
             receiving_since: Cell::new(None),
             pending_read: RefCell::default(),
             opened: server.backend().now(),
@@ -187,6 +190,14 @@ impl<B: IoBackend> Connection<B> {
                 && (self.unsent_bytes() == 0 || !self.context.server.budgets().unsent.is_exceeded())
         };
         while !has_capacity() && !self.transport.is_closed() {
+            self.transport.drained.notified().await;
+        }
+    }
+
+    /// Backpressure for `acks=0`: waits until the client's parked batches are proposed. That has no timeout, so
+    /// the caller must hold none of the core's memory.
+    pub(crate) async fn wait_while_parked(&self) {
+        while self.parked_batches.get() > 0 && !self.transport.is_closed() {
             self.transport.drained.notified().await;
         }
     }

@@ -89,6 +89,9 @@ impl<B: IoBackend> Protocol for Connection<B> {
     async fn handle(self: &Rc<Self>, state: &mut ReadState, (): (), mut frame: BytesMut) -> Result<()> {
         state.last_frame_bytes = frame.len();
         frame.advance(LENGTH_BYTES);
+        if state.reservation.is_none() {
+            self.wait_while_parked().await;
+        }
         self.wait_for_capacity().await;
         self.receiving_since.set(None);
         self.is_handling.set(true);
@@ -108,6 +111,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
             || (bytes <= 2 * state.last_frame_bytes && api_of(received).is_some());
         if bytes > RECEIVE_BYTES && is_credible && state.reservation.is_none() {
             // A client that does not read its responses must not hold the memory while it waits.
+            self.wait_while_parked().await;
             self.wait_for_capacity().await;
             state.reservation = Some(budget.reserve(bytes).await);
             self.receiving_since.set(Some(self.backend().now()));

@@ -10,7 +10,9 @@ use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
 use flumen_model::node::transactions::Isolation;
 use flumen_model::{Code, NodeId, Offset, RaftGroupId, Result, ShardId};
-use flumen_rpc::{Append, FetchBounds, FetchPart, FetchSource, FetchedPart, Request, single_result};
+use flumen_rpc::{
+    Append, AwaitParked, FetchBounds, FetchPart, FetchSource, FetchedPart, PARKED, Request, single_result,
+};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -48,6 +50,10 @@ impl<B: IoBackend> Connection<B> {
         let this = self.clone();
         drop(self.context.shard.backend().spawn(async move {
             let appended = done.await.and_then(|done| single_result(done.results));
+            if appended.as_ref().is_ok_and(|appended| *appended == PARKED) {
+                // The batch counts towards the connection's limit until it is proposed.
+                drop(this.context.router.call_node(node, shard, AwaitParked(raft_group)).await);
+            }
             this.forwarded_bytes.set(this.forwarded_bytes.get() - bytes);
             this.transport.drained.notify_all();
             if let Some(slot) = slot {

@@ -48,6 +48,11 @@ impl<B: IoBackend> Connection<B> {
         // Wait after the validation, which may yield: the capacity must still be there when the batch is
         // proposed.
         self.wait_for_capacity(FRAME_HEADER_BYTES + body.len()).await;
+        if let (Ok(head @ AnyProduceHead { acks: flumen_wire::Acks::None, .. }), Ok(())) = (&head, &validated)
+            && self.context.shard.is_backlogged(head.raft_group, body.len() - head.bytes())
+        {
+            Box::pin(self.wait_for_followers(head.raft_group, body.len() - head.bytes())).await;
+        }
         if let Ok(AnyProduceHead { raft_group, .. }) = head
             && self.context.access.version() != version
         {
@@ -79,6 +84,18 @@ impl<B: IoBackend> Connection<B> {
             }
         }
         Ok(())
+    }
+
+    /// Pauses the reader until a backlogged partition can accept a batch that its producer would not retry.
+    async fn wait_for_followers(&self, raft_group: RaftGroupId, bytes: usize) {
+        let shard = &self.context.shard;
+        while !self.is_closed() {
+            shard.wait_to_produce(raft_group, bytes).await;
+            if !shard.is_backlogged(raft_group, bytes) {
+                return;
+            }
+            shard.wait_for_followers().await;
+        }
     }
 
     /// Pauses the reader. A keepalive to an acks=0 producer that has finished would reset its connection, and

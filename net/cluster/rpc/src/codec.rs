@@ -271,6 +271,7 @@ kinds! {
     115 CloseShareSession;
     116 DescribeDelivery;
     117 ExtendLocks;
+    118 AwaitParked;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

@@ -35,7 +35,8 @@ pub struct Proposal {
     pub raft_group: RaftGroupId,
     /// The batch, as the producer has sent it.
     pub batch: BytesMut,
-    /// The durability to wait for. With [`Acks::None`], the sink gets a result once the batch is proposed.
+    /// The durability to wait for. With [`Acks::None`], the sink gets a result once the batch is proposed or
+    /// [parked](crate::PARKED).
     pub acks: Acks,
     /// When this node read the client's request.
     pub received: Mono,

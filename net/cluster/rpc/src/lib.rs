@@ -49,11 +49,11 @@ pub use queue::{
     ScanJobs,
 };
 pub use request::{
-    AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, ChangeMetadata, CommittedEnds,
+    AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds,
     CompactedRecords, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps,
     DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchSource,
     FetchedPart, GrowTopic, HoldRecords, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
-    OffsetsByTime, PartitionDescription, PreviewRetention, Producers, READER_HEARTBEAT_INTERVAL,
+    OffsetsByTime, PARKED, PartitionDescription, PreviewRetention, Producers, READER_HEARTBEAT_INTERVAL,
     ReaderHeartbeat, Request, TransferLeadership,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation, shutting_down};

@@ -57,6 +57,16 @@ pub struct Append {
     pub received: Option<Mono>,
 }
 
+/// The result of an `acks=0` batch that the shard has parked until the followers catch up. The sender must
+/// stop reading from its client until [`AwaitParked`] returns. No stored batch has this offset.
+pub const PARKED: Appended =
+    Appended { base_offset: Offset(u64::MAX), append_time: None, log_start: Offset(0) };
+
+/// Responds once the batches that are parked for a partition now have been proposed or rejected.
+/// Fails if the partition has another leader by then.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct AwaitParked(pub RaftGroupId);
+
 /// The response to [`Append`]. Times are on the clock of the caller's node.
 #[derive(Debug)]
 pub struct AppendsDone {
@@ -375,6 +385,7 @@ requests! {
     Append(Append) -> AppendsDone;
     Fetch(Fetch) -> Vec<Result<FetchedPart>>;
     CompleteFetch(CompleteFetch) -> ();
+    AwaitParked(AwaitParked) -> ();
     OffsetsByTime(OffsetsByTime) -> Vec<Result<(Option<Offset>, UnixMillis)>>;
     EpochEnds(EpochEnds) -> Vec<Result<Option<(u32, Offset)>>>;
     DeleteRecords(DeleteRecords) -> Vec<Result<Offset>>;

@@ -5,7 +5,7 @@ use flumen_engine::oneshot::{Sender, oneshot};
 use flumen_engine::{AckSink, Appended};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::Result;
-use flumen_rpc::{Append, AppendOutcome, PendingResponse, Proposal, ProposalSink};
+use flumen_rpc::{Append, AppendOutcome, AwaitParked, PendingResponse, Proposal, ProposalSink};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -62,5 +62,15 @@ impl<B: IoBackend> ShardService<B> {
             });
         }
         PendingResponse::Append(receiver, backend)
+    }
+
+    pub(crate) async fn await_parked(self: Rc<Self>, AwaitParked(raft_group): AwaitParked) -> Result<()> {
+        if let Some(parked) = self.appender.watch_parked(raft_group) {
+            parked.receive().await;
+        }
+        match self.shard.partition(raft_group)?.is_serving() || self.shard.is_backlogged(raft_group, 0) {
+            true => Ok(()),
+            false => Err(self.shard.backlog_error(raft_group)),
+        }
     }
 }

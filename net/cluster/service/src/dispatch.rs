@@ -69,6 +69,7 @@ dispatch! {
     shard {
         Fetch => fetch,
         CompleteFetch => complete_fetch,
+        AwaitParked => await_parked,
         LeaderEpochs => leader_epochs,
         DiskBytes => disk_bytes,
         DescribeDrive => describe_drive,

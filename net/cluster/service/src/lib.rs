@@ -15,6 +15,7 @@ mod drive;
 mod fetch;
 mod fetch_waiter;
 mod inherited_locks;
+mod parked_batches;
 mod partition_requests;
 mod queue;
 mod queue_offsets;

@@ -17,11 +17,11 @@ use crate::queue::{
     ScanJobs,
 };
 use crate::request::{
-    AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
-    CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps, DescribePartitions, DiskBytes, EpochEnds,
-    EpochsAt, Fetch, FetchSnapshot, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs, MetadataVersion,
-    MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, PreviewRetention, Producers,
-    TransferLeadership,
+    AlterTopic, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds, CompactedRecords,
+    CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps, DescribePartitions, DiskBytes,
+    EpochEnds, EpochsAt, Fetch, FetchSnapshot, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs,
+    MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, PreviewRetention,
+    Producers, TransferLeadership,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
@@ -99,7 +99,7 @@ macro_rules! archived {
 
 archived! {
     // Requests.
-    RelayTarget,
+    RelayTarget, AwaitParked,
     CompleteFetch, OffsetsByTime, EpochEnds, DeleteRecords, LeaderEpochs, DiskBytes, Producers,
     CreateTopic, GrowTopic, AlterTopic, DeleteTopic, NewProducer, TransferLeadership, DescribePartitions,
     MetadataVersion,

@@ -15,9 +15,9 @@ use crate::queue::{
     ScanJobs,
 };
 use crate::request::{
-    AlterTopic, Append, AppendsDone, ChangeMetadata, CommittedEnds, CompactedRecords, CompleteFetch,
-    CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps, DescribePartitions, DiskBytes, EpochEnds,
-    EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchSource, FetchedPart, GrowTopic, HoldRecords,
+    AlterTopic, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds, CompactedRecords,
+    CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps, DescribePartitions, DiskBytes,
+    EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchSource, FetchedPart, GrowTopic, HoldRecords,
     LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription,
     PreviewRetention, Producers, TransferLeadership,
 };
@@ -135,7 +135,7 @@ numbers! { u8 u16 u32 u64 i16 i32 i64 }
 tuples! { (A B) (A B C) }
 wrappers! {
     RaftGroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis CompleteFetch EpochEnds
-    DeleteRecords
+    DeleteRecords AwaitParked
     LeaderEpochs DiskBytes Producers DescribeHealth DescribePartitions DeleteTopic ChangeMetadata
     FetchSnapshot Member CountQueues
     EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings ChangeSecurity

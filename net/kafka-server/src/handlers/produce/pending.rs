@@ -12,7 +12,7 @@ use flumen_io::{IoBackend, Mono};
 use flumen_kafka::produce::encode_reply;
 use flumen_kafka::{Header, codes};
 use flumen_model::{RaftGroupId, Result, ShardId};
-use flumen_rpc::{Append, Proposal, ProposalSink};
+use flumen_rpc::{Append, AwaitParked, PARKED, Proposal, ProposalSink};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
@@ -128,7 +128,10 @@ impl<B: IoBackend> PendingProduce<B> {
         self.durable.update(|durable| durable.max(at));
         {
             let state = &mut *self.state.borrow_mut();
-            let Route { topic, partition, .. } = state.routes[slot];
+            let Route { shard, raft_group, topic, partition } = state.routes[slot];
+            if result.as_ref().is_ok_and(|appended| *appended == PARKED) {
+                self.pause_connection(shard, raft_group);
+            }
             let part = &mut state.results[topic].1[partition];
             let result = result.inspect_err(|error| self.connection.context.metrics().error_sent(error));
             if result.is_ok() || part.error == codes::NONE {
@@ -136,6 +139,23 @@ impl<B: IoBackend> PendingProduce<B> {
             }
         }
         self.count_down();
+    }
+
+    /// Stops reading until a parked batch is proposed. The shard accounts for its memory meanwhile.
+    #[cold]
+    fn pause_connection(&self, shard: ShardId, raft_group: RaftGroupId) {
+        let connection = self.connection.clone();
+        connection.parked_batches.update(|count| count + 1);
+        // A connection with a request in flight does not migrate.
+        connection.transport.start_one_way_request();
+        drop(self.connection.context.server.backend().spawn(async move {
+            // As after any rejected batch, the client must refresh its metadata.
+            if connection.context.router().call(shard, AwaitParked(raft_group)).await.is_err() {
+                connection.close();
+            }
+            connection.parked_batches.update(|count| count - 1);
+            connection.transport.finish_one_way_request();
+        }));
     }
 
     fn count_down(&self) {

@@ -2,6 +2,7 @@
 
 mod admin;
 mod appends;
+mod backlog;
 mod bounds;
 mod cut_off;
 mod dead_machine;

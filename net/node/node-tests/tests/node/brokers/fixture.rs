@@ -2,10 +2,10 @@
 //! metadata.
 
 use crate::common::kafka::{KafkaClient, listening, name, text};
-use crate::common::{MemHost, NodeEvents, config};
+use crate::common::{MemHost, NativeClient, NodeEvents, config};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_io::mem::{ClusterMachine, Link, MemCluster, MemProcess};
+use flumen_io::mem::{ClusterMachine, Link, MemCluster, MemProcess, MemWorld};
 use flumen_kafka::Api;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::*;
@@ -169,6 +169,16 @@ impl Three {
         while world.is_clock_jump_pending() {
             self.backend.sleep(Duration::from_millis(1)).await;
         }
+    }
+
+    /// A node's disk and clocks.
+    pub fn world(&self, id: i32) -> &MemWorld {
+        self.node(id).machine.world()
+    }
+
+    /// A native connection to one shard of a node.
+    pub async fn native_client(&self, id: i32, shard: u16) -> Rc<NativeClient> {
+        NativeClient::connect_to(&self.backend, self.node(id).machine.address(NATIVE), shard).await
     }
 
     /// Drops all packets between two nodes.
