@@ -17,6 +17,10 @@ use std::time::Duration;
 
 /// A member finds a new coordinator and rejoins within two heartbeats.
 const REJOIN_WITHIN: Duration = Duration::from_millis(2 * CONSUMER_HEARTBEAT_MS.1 as u64);
+/// A member whose heartbeats went to a dead machine sends the next one only after its request has timed out.
+/// That takes 60 s in librdkafka. Its search for the coordinator can then go to the same machine, and take
+/// as long again, plus 30 s for a connection attempt.
+const REJOIN_AFTER_SILENCE_WITHIN: Duration = Duration::from_secs(150);
 
 /// The coordinator's in-memory state of share groups.
 #[derive(Default)]
@@ -170,17 +174,23 @@ impl<B: IoBackend> GroupCoordinator<B> {
     }
 
     pub(super) fn live_share_members(&self, group: &str, now: Mono) -> (Vec<(String, u64)>, u64) {
-        (self.shares.members.borrow().list_live(group, now), self.time_to_rejoin_ms(group, now))
+        let rejoin_ms = self.time_to_rejoin_ms(group, now);
+        let mut members = self.shares.members.borrow().list_live(group, now);
+        members.iter_mut().for_each(|(_, alive_ms)| *alive_ms = rejoin_ms.max(*alive_ms));
+        (members, rejoin_ms)
     }
 
-    /// The time for which the members of the previous coordinator count as alive without a heartbeat. A queue
-    /// that has only native workers has no share group here.
+    /// The time for which members count as alive without a heartbeat, because the node that received their
+    /// heartbeats may be gone. That can be any node, since all forward them. A queue that has only native
+    /// workers has no share group here.
     fn time_to_rejoin_ms(&self, group: &str, now: Mono) -> u64 {
-        if self.is_share_group(group) {
-            self.shares.partial_until.get().since(now).as_millis() as u64
-        } else {
-            0
+        if !self.is_share_group(group) {
+            return 0;
         }
+        let after_takeover = self.shares.partial_until.get().since(now);
+        let silence = self.shard().since_node_fell_silent();
+        let after_silence = silence.map(|since| REJOIN_AFTER_SILENCE_WITHIN.saturating_sub(since));
+        after_takeover.max(after_silence.unwrap_or_default()).as_millis() as u64
     }
 
     pub(super) fn describe_share_group(&self, group: &str, now: Mono) -> Result<ShareGroupDescription> {

@@ -128,6 +128,12 @@ impl<B: IoBackend> Shard<B> {
         self.clock.timers_changed.notify_one();
     }
 
+    /// The time since another node last fell silent without exiting, as it does when its machine dies.
+    pub(crate) fn since_node_fell_silent(&self) -> Option<Duration> {
+        let ticks = self.now_ticks().saturating_sub(self.liveness.fell_silent_at()?);
+        Some(TICK * u32::try_from(ticks).ok()?)
+    }
+
     /// Handles the exit of a node's process: the Raft groups that it led elect new leaders now, without
     /// waiting for an election timeout.
     pub fn on_node_down(&self, node: NodeId) {

@@ -69,6 +69,8 @@ pub(super) struct PeerLiveness {
     /// The nodes that have exited or fallen silent, until anything arrives from them.
     down: RefCell<BTreeSet<NodeId>>,
     has_any_returned: Cell<bool>,
+    /// When a node last went down without closing its connections.
+    fell_silent_at: Cell<Option<u64>>,
 }
 
 impl PeerLiveness {
@@ -92,6 +94,10 @@ impl PeerLiveness {
 
     pub(super) fn is_down(&self, node: NodeId) -> bool {
         self.down.borrow().contains(&node)
+    }
+
+    pub(super) fn fell_silent_at(&self) -> Option<u64> {
+        self.fell_silent_at.get()
     }
 
     pub(super) fn is_any_down(&self) -> bool {
@@ -198,6 +204,7 @@ impl PeerLiveness {
                 && last_seen.iter().all(|(place, sign)| place.0 != *node || is_old(sign.at))
             {
                 self.record_exit(*node);
+                self.fell_silent_at.set(Some(now_ticks));
             }
         }
         has_lapsed | self.has_any_returned.take()

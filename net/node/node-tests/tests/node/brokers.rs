@@ -12,5 +12,6 @@ mod lease;
 mod metadata;
 mod not_leader;
 mod offsets;
+mod ordered_locks;
 mod producer;
 mod reader;

@@ -118,9 +118,13 @@ impl Fixture {
     }
 
     pub(crate) async fn member(&self, group: &str) -> Member {
+        self.member_on(KafkaClient::connect(&self.backend).await, group).await
+    }
+
+    pub(crate) async fn member_on(&self, client: KafkaClient, group: &str) -> Member {
         let topic = self.admin.topic(TOPIC).await.topics.remove(0);
         Member {
-            client: KafkaClient::connect(&self.backend).await,
+            client,
             group: group.to_owned(),
             id: self.backend.entropy().to_string(),
             topic: TopicId(topic.topic_id),

@@ -1,0 +1,60 @@
+//! Tests of a Kafka worker's locks when the node that receives its heartbeats fails. After a machine's death,
+//! the client sends no further heartbeat until its own request has timed out.
+
+use crate::brokers::fixture::{SECOND, Three, on_three, others, topic};
+use crate::share_groups::fixture::{ACCEPT, Fixture, Member, QUEUE, TOPIC};
+use flumen_io::IoBackend;
+
+async fn fixture_on(three: &Three, id: i32) -> Fixture {
+    Fixture { backend: three.backend.clone(), admin: three.client(id).await }
+}
+
+/// A member that holds 16 jobs with locks of 10 s.
+async fn busy_member(three: &Three) -> Member {
+    let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
+    three.make(topic(TOPIC, 1, 3, &settings)).await;
+    let leader = three.leader(TOPIC).await;
+    let fixture = fixture_on(three, leader).await;
+    fixture.produce(0, 21).await;
+    let mut member = fixture.member_on(three.client(leader).await, TOPIC).await;
+    assert_eq!(member.heartbeat(0).await.error_code, 0);
+    for (first, last) in [(0, 0), (1, 4)] {
+        assert_eq!(member.acquire(500, 100).await, [(0, first, last, 1)]);
+        assert_eq!(member.acknowledge(first, last, &[ACCEPT]).await, 0);
+    }
+    assert_eq!(member.acquire(500, 100).await, [(0, 5, 20, 1)]);
+    member
+}
+
+async fn has_free_job(three: &Three, survivor: i32) -> bool {
+    let leader = three.metadata(survivor, &[TOPIC]).await.unwrap().leaders()[0];
+    let mut member = fixture_on(three, leader).await.member_on(three.client(leader).await, TOPIC).await;
+    !member.acquire(9, 100).await.is_empty()
+}
+
+#[test]
+fn a_silent_member_keeps_its_jobs_until_its_request_to_a_dead_machine_has_timed_out() {
+    for victim in 1..=3 {
+        on_three(31, move |three| async move {
+            let _member = busy_member(&three).await;
+            let paused = three.clone();
+            drop(three.backend.spawn(async move { paused.pause(&[victim], 200 * SECOND).await }));
+            three.backend.sleep(145 * SECOND).await;
+            assert!(!has_free_job(&three, others(victim)[0]).await, "node {victim}");
+            three.backend.sleep(15 * SECOND).await;
+            assert!(has_free_job(&three, others(victim)[0]).await, "node {victim}");
+        });
+    }
+}
+
+#[test]
+fn a_silent_member_gets_no_such_time_after_a_process_has_exited() {
+    for victim in 1..=3 {
+        on_three(31, move |three| async move {
+            let _member = busy_member(&three).await;
+            three.kill(victim);
+            three.backend.sleep(20 * SECOND).await;
+            assert!(has_free_job(&three, others(victim)[0]).await, "node {victim}");
+        });
+    }
+}
