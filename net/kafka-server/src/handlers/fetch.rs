@@ -3,6 +3,7 @@
 //! responses list only the partitions that changed. A client that fetched from the wrong node receives the
 //! current leader.
 
+mod aborted;
 mod routes;
 
 use crate::budget::Reservation;
@@ -228,8 +229,8 @@ fn partition_response<B: IoBackend>(
                 high_watermark,
                 log_start,
                 last_stable,
+                aborted: aborted::within_response(aborted, &records),
                 records,
-                aborted,
                 read_replica,
                 ..PartitionResponse::default()
             }

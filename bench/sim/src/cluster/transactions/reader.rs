@@ -136,17 +136,18 @@ impl Reader {
         Some(record_id(records(&batch).next()?.value).0)
     }
 
-    /// Fetches once, and drops aborted records as Kafka's clients do.
+    /// Fetches once, and drops aborted records as Kafka's clients do. Like KafkaJS, it takes at most one entry
+    /// of the aborted list per batch.
     pub(super) async fn poll(&mut self, bytes_max: i32) -> Vec<RecordId> {
         let response = self.fetch(self.position, true, bytes_max).await;
         if response.error_code != codes::NONE {
             self.position = self.position.max(self.start().await);
         }
-        let mut listed = response.aborted_transactions.unwrap_or_default();
+        let mut listed = response.aborted_transactions.unwrap_or_default().into_iter().peekable();
         let mut aborted = BTreeSet::new();
         let mut committed = Vec::new();
         for batch in Batches::new(&response.records.unwrap_or_default()) {
-            let begun = listed.extract_if(.., |one| one.first_offset as u64 <= batch.last_offset().0);
+            let begun = listed.next_if(|one| one.first_offset as u64 <= batch.last_offset().0);
             aborted.extend(begun.map(|one| one.producer_id.0));
             let producer = batch.producer_id().map_or(-1, |id| id.0);
             if batch.is_control() && records(&batch).any(|record| record.key == Some(&[0; 4])) {

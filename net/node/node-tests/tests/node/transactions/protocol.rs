@@ -246,3 +246,43 @@ fn a_marker_completes_a_fetch_that_waits_for_more_bytes_than_it_has_itself() {
         assert_eq!(node.nodes.backend.now().since(began).as_secs(), 1);
     });
 }
+
+/// The values that a client keeps if it takes at most one entry of the aborted list per record, as KafkaJS does.
+fn read_with_one_entry_per_record(response: PartitionData) -> Vec<String> {
+    let mut listed = response.aborted_transactions.unwrap().into_iter().peekable();
+    let mut aborted = std::collections::BTreeSet::new();
+    let mut kept = Vec::new();
+    for batch in Batches::new(&response.records.unwrap()) {
+        let begun = listed.next_if(|one| one.first_offset as u64 <= batch.base_offset().0);
+        aborted.extend(begun.map(|one| one.producer_id.0));
+        let producer = batch.producer_id().unwrap().0;
+        if batch.is_control() {
+            aborted.remove(&producer);
+        } else if !aborted.contains(&producer) {
+            kept.extend(values(batch.bytes()));
+        }
+    }
+    kept
+}
+
+#[test]
+fn a_client_that_takes_one_aborted_transaction_per_record_reads_just_the_committed_records() {
+    on_node(&[], async |node| {
+        let [a, b, c] = [node.producer("a").await, node.producer("b").await, node.producer("c").await];
+        for producer in [&a, &b, &c, &c] {
+            node.send(producer, "aborted").await;
+        }
+        for producer in [&c, &b, &a] {
+            node.end(producer, false).await;
+        }
+        for producer in [&b, &c] {
+            node.send(producer, "committed").await;
+            node.end(producer, true).await;
+        }
+        // A later start leaves markers without their records, as compaction does.
+        for offset in 0..=7 {
+            let kept = read_with_one_entry_per_record(node.fetch(1, offset, 1 << 20).await);
+            assert_eq!(kept, ["committed"; 2], "from offset {offset}");
+        }
+    });
+}
