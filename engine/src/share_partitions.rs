@@ -15,7 +15,7 @@ mod maintenance;
 mod queue_depth;
 mod risks;
 
-pub use acquire::{AcquireLimits, AcquireResult};
+pub use acquire::{AcquireLimits, AcquireResult, DISCONNECT_GRACE};
 pub use finished_jobs::FinishedPage;
 pub use job_scan::{JobPage, JobQuery, JobRow, JobScan};
 pub use locks::PendingLocks;

@@ -373,6 +373,10 @@ pub trait Stream: Sized + 'static {
     /// Shuts down one or both directions, and wakes pending operations.
     fn shutdown(&self, how: std::net::Shutdown) -> io::Result<()>;
 
+    /// Whether the end of the input or a reset has arrived, even behind unread bytes. It costs a system call,
+    /// and never sees a dead machine.
+    fn has_input_ended(&self) -> bool;
+
     /// The peer's address.
     fn peer_addr(&self) -> SocketAddr;
 

@@ -26,7 +26,7 @@ pub(super) const RECORD_BYTES_ESTIMATE: usize = 4096;
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long the locks of an ordered queue outlast their worker's connection.
-const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
+pub const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
 
 /// The limits of one acquire request.
 #[derive(Clone, Copy, Debug)]

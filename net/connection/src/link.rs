@@ -101,6 +101,10 @@ impl<B: IoBackend> Stream for Link<B> {
         self.socket.shutdown(how)
     }
 
+    fn has_input_ended(&self) -> bool {
+        self.socket.has_input_ended()
+    }
+
     fn peer_addr(&self) -> SocketAddr {
         self.socket.peer_addr()
     }

@@ -65,6 +65,11 @@ impl<P: Protocol> Transport<P> {
         self.stream.peer_addr()
     }
 
+    /// Whether the client has closed the connection. The reader notices that only after the current request.
+    pub fn has_client_closed(&self) -> bool {
+        self.stream.has_input_ended()
+    }
+
     /// Whether the connection has stopped accepting requests.
     pub fn is_closed(&self) -> bool {
         self.is_closed.get()

@@ -33,8 +33,8 @@ pub(crate) use fetch::FetchRoutes;
 pub(crate) use produce::ProduceState;
 pub(crate) use share_fetch::end_share_session;
 
+use crate::connection::Connection;
 use crate::context::RequestContext;
-use crate::sessions::Sessions;
 use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;
 use flumen_connection::{TopicChange, log_topic_change};
@@ -73,11 +73,11 @@ impl<B: IoBackend> RequestContext<B> {
 /// Handles any request except Produce. `cold!` decodes the request, calls the handler, and encodes the
 /// response. A handler `in pieces` encodes its response itself, incrementally.
 pub(crate) async fn dispatch<B: IoBackend>(
-    context: &RequestContext<B>,
-    sessions: &Sessions<B>,
+    connection: &Connection<B>,
     header: Header,
     body: Bytes,
 ) -> Result<Vec<Bytes>> {
+    let context = &connection.context;
     macro_rules! cold {
         ($handler:path) => {
             encode_reply(header, &$handler(context, decode(header, body)?, header.version))?
@@ -92,7 +92,7 @@ pub(crate) async fn dispatch<B: IoBackend>(
     use Api::*;
     let response = match header.api {
         Produce => unreachable!("the reader handles Produce"),
-        Fetch => return fetch::fetch(context, sessions, header, &body).await,
+        Fetch => return fetch::fetch(context, &connection.sessions, header, &body).await,
         ApiVersions => cold!(cluster::versions),
         Metadata => cold!(metadata::metadata, in pieces),
         ListOffsets => cold!(list_offsets::list_offsets, await),
@@ -142,7 +142,7 @@ pub(crate) async fn dispatch<B: IoBackend>(
         DescribeQuorum => cold!(quorum::describe_quorum, await),
         ListConfigResources => cold!(configs::resources::list_config_resources, await),
         ShareFetch | ShareAcknowledge => {
-            return share_fetch::share(context, sessions, header, &body).await;
+            return share_fetch::share(connection, header, &body).await;
         }
         ShareGroupHeartbeat => cold!(share_groups::share_heartbeat, await),
         ShareGroupDescribe => cold!(share_groups::describe_share_groups, in pieces),

@@ -284,7 +284,7 @@ impl<B: IoBackend> Connection<B> {
             Some(old) => old.upgrade(header, &std::mem::take(&mut frame))?,
             None => (header, frame.freeze()),
         };
-        let mut response = dispatch(&self.context, &self.sessions, header, body).await?;
+        let mut response = dispatch(self, header, body).await?;
         if let Some(old) = old {
             response = old.downgrade(response)?;
         }

@@ -142,6 +142,10 @@ impl<O: Stream, G: Stream> Stream for Any<O, G> {
         dispatch!(self, stream => stream.shutdown(how))
     }
 
+    fn has_input_ended(&self) -> bool {
+        dispatch!(self, stream => stream.has_input_ended())
+    }
+
     fn peer_addr(&self) -> SocketAddr {
         dispatch!(self, stream => stream.peer_addr())
     }

@@ -135,6 +135,10 @@ impl Stream for CoreStream {
         socket::shutdown(self.fd(), how)
     }
 
+    fn has_input_ended(&self) -> bool {
+        socket::has_input_ended(self.fd())
+    }
+
     fn peer_addr(&self) -> SocketAddr {
         self.peer
     }

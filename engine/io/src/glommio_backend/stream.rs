@@ -143,6 +143,10 @@ impl Stream for GlommioStream {
         socket::shutdown(self.fd(), how)
     }
 
+    fn has_input_ended(&self) -> bool {
+        socket::has_input_ended(self.fd())
+    }
+
     fn peer_addr(&self) -> SocketAddr {
         self.peer
     }

@@ -412,6 +412,11 @@ impl End {
         Poll::Ready(Ok(wanted))
     }
 
+    pub(super) fn has_input_ended(&self) -> bool {
+        let pipe = self.rx.state();
+        pipe.refused || (!pipe.is_held() && (pipe.reset || pipe.broken || pipe.ended))
+    }
+
     pub(super) fn shutdown(&self, how: Shutdown) {
         if how != Shutdown::Read {
             self.tx.set(|pipe| pipe.ended = true);

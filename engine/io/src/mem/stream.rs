@@ -153,6 +153,10 @@ impl Stream for MemStream {
         Ok(())
     }
 
+    fn has_input_ended(&self) -> bool {
+        self.end.has_input_ended()
+    }
+
     fn peer_addr(&self) -> SocketAddr {
         self.end.peer()
     }

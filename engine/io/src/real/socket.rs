@@ -135,6 +135,14 @@ fn send(fd: RawFd, slices: &[Bytes]) -> io::Result<usize> {
     usize::try_from(sent).map_err(|_| io::Error::last_os_error())
 }
 
+/// Whether the peer has closed its direction, or the connection has failed.
+pub(crate) fn has_input_ended(fd: RawFd) -> bool {
+    // The kernel also reports errors and hangups, without a request.
+    let mut polled = libc::pollfd { fd, events: libc::POLLRDHUP, revents: 0 };
+    // SAFETY: `polled` is one valid entry, and outlives the call, which does not wait.
+    unsafe { libc::poll(&raw mut polled, 1, 0) > 0 }
+}
+
 /// Shuts down one or both directions. Succeeds if the peer has already disconnected.
 pub(crate) fn shutdown(fd: RawFd, how: Shutdown) -> io::Result<()> {
     let how = match how {

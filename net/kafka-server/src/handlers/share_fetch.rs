@@ -5,10 +5,12 @@ mod added;
 mod held_jobs;
 pub(super) mod isolation;
 mod other_leaders;
+mod unsent;
 
 use super::fetch::WAIT_MS_MAX;
 use super::{partition, refusal};
 use crate::KafkaResult;
+use crate::connection::Connection;
 use crate::context::RequestContext;
 use crate::sessions::Sessions;
 use crate::share_session::{FINAL_EPOCH, ShareSession};
@@ -42,14 +44,14 @@ const SETTINGS_REFRESH_TIMEOUT: Duration = Duration::from_millis(50);
 /// # Errors
 /// The request is malformed, or the client's login ended during the wait.
 pub(super) async fn share<B: IoBackend>(
-    context: &RequestContext<B>,
-    sessions: &Sessions<B>,
+    connection: &Connection<B>,
     header: Header,
     body: &[u8],
 ) -> Result<Vec<Bytes>> {
+    let context = &connection.context;
     let request = ShareRequest::read(header, body)?;
     let rights = context.access.version();
-    let reply = in_session(context, sessions, request, header.api).await;
+    let reply = in_session(connection, request, header.api).await;
     if context.access.version() != rights {
         context.access.check_session()?;
     }
@@ -72,11 +74,11 @@ pub(super) async fn share<B: IoBackend>(
 }
 
 async fn in_session<B: IoBackend>(
-    context: &RequestContext<B>,
-    sessions: &Sessions<B>,
+    connection: &Connection<B>,
     request: ShareRequest,
     api: Api,
 ) -> KafkaResult<ShareReply> {
+    let Connection { context, sessions, .. } = connection;
     let backend = context.server.backend();
     let is_fetch = api == Api::ShareFetch;
     let rights = context.access.version();
@@ -99,7 +101,7 @@ async fn in_session<B: IoBackend>(
     if request.records_max > 0 && request.bytes_max > 0 {
         match context.throttle_before_fetch() {
             Some(throttle_ms) => reply.throttle_ms = throttle_ms,
-            None => acquire(context, sessions, &request, &mut session, &mut reply).await,
+            None => acquire(connection, &request, &mut session, &mut reply).await,
         }
     } else if request.records_max > 0 {
         // Nothing fits in zero bytes. The wait keeps the client from polling in a busy loop.
@@ -249,12 +251,12 @@ async fn acknowledge<B: IoBackend>(
 }
 
 async fn acquire<B: IoBackend>(
-    context: &RequestContext<B>,
-    sessions: &Sessions<B>,
+    connection: &Connection<B>,
     request: &ShareRequest,
     session: &mut ShareSession,
     reply: &mut ShareReply,
 ) {
+    let Connection { context, sessions, .. } = connection;
     let is_new = refresh_group(context, &request.group, session).await;
     let mut by_shard = BTreeMap::<ShardId, Vec<RaftGroupId>>::new();
     let mut names = BTreeMap::new();
@@ -279,7 +281,9 @@ async fn acquire<B: IoBackend>(
     session.rotation = session.rotation.wrapping_add(1);
     let terms = session.group.terms_at(UnixMillis(context.server.backend().wall_ms()));
     let requested = request.records_max.unsigned_abs();
-    let is_ordered = context.view().topic(&request.group).is_some_and(|own| own.settings.orders_by_key());
+    let ordered_queue =
+        context.view().topic(&request.group).filter(|own| own.settings.orders_by_key()).map(|own| own.id);
+    let is_ordered = ordered_queue.is_some();
     let acquire_request = ShareAcquireParams {
         share: Share { name: request.group.as_str().into(), terms },
         holder: session.holder,
@@ -294,9 +298,16 @@ async fn acquire<B: IoBackend>(
     let is_whole = !names.is_empty() && names.len() == session.partitions.len();
     let wait =
         if is_whole { isolation::limit_wait(context, session, wait_of(request)) } else { Duration::ZERO };
+    let wait = if is_ordered { unsent::limit_ordered_wait(session, wait) } else { wait };
     let mut found = other_leaders::acquire(context, session, &acquire_request, wait).await;
     let is_refused = found.acquired.is_empty() && !(is_whole && found.refused.is_empty());
     isolation::confirm_isolation(context, &request.group, session, &mut found.acquired, &names).await;
+    if !found.acquired.is_empty() && connection.transport.has_client_closed() {
+        let is_unordered =
+            |records: &mut AcquiredRecords| Some(names[&records.raft_group].0) != ordered_queue;
+        let unsent = found.acquired.extract_if(.., is_unordered).collect();
+        unsent::return_records(context, &request.group, session, unsent, &names).await;
+    }
     let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
     context.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
     for (raft_group, error) in found.refused {

@@ -139,6 +139,7 @@ macro_rules! whole_contract {
                 a_slow_reader_applies_backpressure,
                 each_direction_shuts_down_separately,
                 the_end_is_seen_when_it_arrives_with_the_last_bytes,
+                the_end_is_seen_without_a_read,
                 a_dropped_read_loses_nothing,
                 a_reset_ends_a_write,
                 shutdown_wakes_a_waiting_read,

@@ -124,6 +124,18 @@ pub(crate) fn each_direction_shuts_down_separately<M: Machine>(fixture: Fixture<
     });
 }
 
+pub(crate) fn the_end_is_seen_without_a_read<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
+        let (client, server) = connected(&backend).await;
+        send(&client, b"unread").await.unwrap();
+        assert_eq!(read_exactly(&server, 2).await, b"un");
+        assert!(!server.has_input_ended());
+        drop(client);
+        eventually(&backend, "the end of the input", || server.has_input_ended()).await;
+        assert_eq!(read_exactly(&server, 4).await, b"read");
+    });
+}
+
 pub(crate) fn a_dropped_read_loses_nothing<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         let (client, server) = connected(&backend).await;

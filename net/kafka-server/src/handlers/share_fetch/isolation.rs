@@ -1,15 +1,14 @@
 //! The change of a running share group's isolation level. A session holds a short lease on its level, and the
 //! request that changes the setting responds only after all leases have expired.
 
-use super::{SETTINGS_REFRESH_INTERVAL, load_group, locate_share_partition};
+use super::{SETTINGS_REFRESH_INTERVAL, load_group, unsent};
 use crate::context::RequestContext;
 use crate::share_session::ShareSession;
-use flumen_engine::shares::AcknowledgeType;
 use flumen_io::IoBackend;
 use flumen_kafka::share::SharePartition;
 use flumen_model::RaftGroupId;
 use flumen_model::batch::Batches;
-use flumen_rpc::{Acknowledge, AcknowledgeShared, AcquiredRecords};
+use flumen_rpc::AcquiredRecords;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -54,16 +53,8 @@ pub(super) async fn confirm_isolation<B: IoBackend>(
     if !load_group(context, name, session, RENEWAL_TIMEOUT).await {
         session.isolation_valid_until = backend.now().plus(SETTINGS_REFRESH_INTERVAL);
     }
-    if !session.group.terms().reads_committed {
-        return;
-    }
-    for AcquiredRecords { raft_group, acquired, .. } in acquired.drain(..) {
-        let Ok((shard, _)) = locate_share_partition(context, partitions[&raft_group]) else { continue };
-        let acknowledgements =
-            acquired.iter().map(|range| (range.first, range.end, AcknowledgeType::Return)).collect();
-        let acknowledge = Acknowledge { raft_group, member: session.holder.member, acknowledgements };
-        // If this request fails, the acquisition locks expire.
-        let _ = context.router().call(shard, AcknowledgeShared { share: name.into(), acknowledge }).await;
+    if session.group.terms().reads_committed {
+        unsent::return_records(context, name, session, std::mem::take(acquired), partitions).await;
     }
 }
 

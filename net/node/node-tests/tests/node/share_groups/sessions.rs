@@ -2,8 +2,8 @@
 
 use crate::common::NativeClient;
 use crate::share_groups::fixture::*;
-use flumen_kafka::codes;
 use flumen_kafka::messages::share_fetch_request::ForgottenTopic;
+use flumen_kafka::{Api, Header, client, codes};
 use flumen_wire::DeleteTopicRequest;
 
 #[test]
@@ -116,4 +116,50 @@ fn a_member_of_an_ordered_queue_starts_with_one_job_and_only_a_clean_close_relea
         fixture.sleep_ms(1000).await;
         assert_eq!(fixture.member(TOPIC).await.acquire(9, 0).await, [(0, 3, 3, 1)]);
     });
+}
+
+/// Six members whose process is killed while their fetches wait. A job arrives afterwards.
+async fn produce_for_dead_members(fixture: &Fixture) {
+    let mut members = Vec::new();
+    for _ in 0..6 {
+        members.push(fixture.member(TOPIC).await);
+    }
+    for member in &mut members {
+        assert_eq!(member.acquire(9, 0).await, []);
+        let header = Header { api: Api::ShareFetch, version: 1, correlation: 1 };
+        let request = member.next().with_max_records(9).with_max_wait_ms(60_000);
+        member.client.send(client::request(header, "test", &request)).await;
+    }
+    fixture.sleep_ms(100).await;
+    drop(members);
+    fixture.sleep_ms(100).await;
+    fixture.produce(0, 1).await;
+    for _ in 0..40 {
+        fixture.sleep_ms(1000).await;
+        fixture.admin.topic(TOPIC).await;
+    }
+}
+
+#[test]
+fn the_waiting_fetches_of_dead_members_use_up_no_delivery() {
+    for partitions in [1, 4] {
+        on_a_node(move |fixture| async move {
+            fixture.create(partitions, &QUEUE).await;
+            produce_for_dead_members(&fixture).await;
+            assert_eq!(fixture.member(TOPIC).await.acquire(9, 100).await, [(0, 0, 0, 1)]);
+        });
+    }
+}
+
+#[test]
+fn the_waiting_fetches_of_dead_members_use_up_one_delivery_in_an_ordered_queue() {
+    for lock_ms in ["1000", "30000"] {
+        on_a_node(move |fixture| async move {
+            fixture
+                .create(1, &[QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", lock_ms)])
+                .await;
+            produce_for_dead_members(&fixture).await;
+            assert_eq!(fixture.member(TOPIC).await.acquire(9, 100).await, [(0, 0, 0, 2)]);
+        });
+    }
 }
