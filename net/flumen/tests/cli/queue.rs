@@ -19,6 +19,8 @@ fn records_consumed_by_the_queues_own_group_are_deleted_and_none_is_skipped_impl
     let node = Node::start(directory.path());
     node.ok(&["topic", "create", "jobs", "--queue"]);
     node.produce(&["jobs"], "one\ntwo\nthree\n");
+    let described = node.ok(&["group", "describe", "jobs"]);
+    assert!(described.trim_end().ends_with("never"), "{described}");
     assert_eq!(node.ok(&["consume", "jobs", "--subscription", "jobs", "--count", "2"]), "one\ntwo\n");
     let log_start = || node.json(&["topic", "describe", "jobs"])["partitions"][0]["log_start"].as_u64();
     for _ in 0..600 {

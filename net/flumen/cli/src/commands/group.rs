@@ -261,6 +261,8 @@ impl GroupDetails {
             ("COMMITTED", Align::Left),
         ]);
         for lag in &self.offsets {
+            // A queue's own group starts with an offset that no client has committed, and whose time is 0.
+            let commit_time = lag.commit_time_ms.filter(|ms| *ms != 0);
             table.row([
                 lag.topic.clone(),
                 lag.partition.to_string(),
@@ -268,7 +270,7 @@ impl GroupDetails {
                 units::if_known(lag.available, lag.high_watermark.to_string()),
                 units::if_known(lag.available, units::count(lag.lag_records)),
                 units::if_known(lag.available, lag_time(lag.lag_seconds, lag.waits_for_transaction)),
-                lag.commit_time_ms.map_or("never".to_owned(), |ms| units::time(UnixMillis(ms))),
+                commit_time.map_or("never".to_owned(), |ms| units::time(UnixMillis(ms))),
             ]);
         }
         let known = |text| units::if_known(self.lag_known, text);
