@@ -27,8 +27,8 @@ use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::security::{Operation, QuotaKind};
 use flumen_model::{RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use flumen_rpc::{
-    Acknowledge, AcknowledgeShared, AcquiredRecords, CloseShareSession, LeaveQueue, REFUSED_WAIT,
-    ShareAcquireParams, single_result,
+    Acknowledge, AcknowledgeShared, AcquireOutcome, AcquiredRecords, CloseShareSession, LeaveQueue,
+    REFUSED_WAIT, ShareAcquireParams, single_result,
 };
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -310,12 +310,30 @@ async fn acquire<B: IoBackend>(
     }
     let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
     context.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
+    let has_jobs = !found.acquired.is_empty();
+    add_to_reply(context, session, found, &names, reply);
+    if is_ordered && has_jobs {
+        held_jobs::keep(context, request, session);
+    }
+    // Back off here, because clients retry immediately after any error.
+    if sessions.last_fetch_failed.replace(is_refused) && is_refused {
+        context.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
+    }
+}
+
+/// Adds the records and errors to the response, and counts them for the session and its client.
+fn add_to_reply<B: IoBackend>(
+    context: &RequestContext<B>,
+    session: &mut ShareSession,
+    found: AcquireOutcome,
+    names: &BTreeMap<RaftGroupId, SharePartition>,
+    reply: &mut ShareReply,
+) {
     for (raft_group, error) in found.refused {
         context.traffic.sent(context.shard(), raft_group, Traffic::ERROR);
         context.metrics().error_sent(&error);
         reply.part(names[&raft_group]).fetched = refusal(Api::ShareFetch, &error);
     }
-    let has_jobs = !found.acquired.is_empty();
     for AcquiredRecords { raft_group, acquired, records } in found.acquired {
         session.acquired_from.extend(locate_share_partition(context, names[&raft_group]));
         let part = reply.part(names[&raft_group]);
@@ -325,13 +343,6 @@ async fn acquire<B: IoBackend>(
         session.pace.record_sent(count, session.lock(), context.server.backend().now());
         context.traffic.sent(context.shard(), raft_group, Traffic::acquired(&records, count));
         part.records = records;
-    }
-    if is_ordered && has_jobs {
-        held_jobs::keep(context, request, session);
-    }
-    // Back off here, because clients retry immediately after any error.
-    if sessions.last_fetch_failed.replace(is_refused) && is_refused {
-        context.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
     }
 }
 
