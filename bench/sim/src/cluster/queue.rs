@@ -34,6 +34,8 @@ const DEAD_LETTERS: &str = "dlq.jobs";
 pub(super) const TOPICS: [&str; 2] = [QUEUE, DEAD_LETTERS];
 const LOCK: Duration = Duration::from_secs(1);
 const DELIVERIES_MAX: u8 = 3;
+/// After a node has fallen silent, an ordered queue keeps the locks of a vanished worker for this long.
+const LOCKS_AFTER_SILENCE: Duration = Duration::from_secs(150);
 
 /// The queue under test and its delivery history.
 pub(super) struct Queue {
@@ -57,18 +59,18 @@ fn partition_client(context: &Rc<ClusterContext>, topic: &'static str) -> Partit
 async fn request_with_retry<T>(
     context: &Rc<ClusterContext>,
     topic: &'static str,
-    (invariant, what): (Invariant, &str),
+    (invariant, what, timeout): (Invariant, &str, Duration),
     mut attempt: impl AsyncFnMut(&mut PartitionClient) -> Option<T>,
 ) -> Option<T> {
     let mut partition_client = partition_client(context, topic);
-    let until = context.backend.now().plus(RECOVERY_TIMEOUT);
+    let until = context.backend.now().plus(timeout);
     while !context.observed.has_violation() && context.backend.now() < until {
         match attempt(&mut partition_client).await {
             None => partition_client.find_leader().await,
             found => return found,
         }
     }
-    context.report(invariant, format!("{topic} {what} within {RECOVERY_TIMEOUT:?}"));
+    context.report(invariant, format!("{topic} {what} within {timeout:?}"));
     None
 }
 
@@ -112,8 +114,13 @@ impl Queue {
             let _: CreateTopicsResponse = partition_client.request(Api::CreateTopics, &request).await?;
             verify::topics(context, partition_client.node()).await.ok()?.remove(QUEUE)
         };
-        let id =
-            request_with_retry(context, QUEUE, (Invariant::NodeServes, "is not created"), create).await?;
+        let id = request_with_retry(
+            context,
+            QUEUE,
+            (Invariant::NodeServes, "is not created", RECOVERY_TIMEOUT),
+            create,
+        )
+        .await?;
         let acquisitions = RefCell::new(Acquisitions::new(DELIVERIES_MAX, LOCK));
         acquisitions.borrow_mut().holds_jobs = has_keys || has_due_times;
         let queue = Rc::new(Queue {
@@ -178,6 +185,7 @@ impl Queue {
         let context = &self.context;
         context.until(RECOVERY_TIMEOUT, || self.busy.get() == 0).await;
         let mut last = Worker::new(self, context.plan.workers);
+        let timeout = RECOVERY_TIMEOUT + if self.has_keys { LOCKS_AFTER_SILENCE } else { Duration::ZERO };
         let redelivers = async |partition_client: &mut PartitionClient| {
             if self.produce(partition_client, &[Job::default()], 1).await.is_none() {
                 // The queue may be full.
@@ -192,6 +200,7 @@ impl Queue {
             (
                 Invariant::RecoversAfterFaults,
                 "does not promptly release the records of a disconnected worker",
+                timeout,
             ),
             redelivers,
         )
@@ -201,8 +210,13 @@ impl Queue {
             (offset_of(partition_client, EARLIEST).await? == offset_of(partition_client, LATEST).await?)
                 .then_some(())
         };
-        request_with_retry(context, QUEUE, (Invariant::EmptyQueueFreesDisk, "does not become empty"), empty)
-            .await;
+        request_with_retry(
+            context,
+            QUEUE,
+            (Invariant::EmptyQueueFreesDisk, "does not become empty", timeout),
+            empty,
+        )
+        .await;
         if !context.until(RECOVERY_TIMEOUT, || self.stored().is_empty()).await {
             context.report(
                 Invariant::EmptyQueueFreesDisk,
@@ -214,7 +228,7 @@ impl Queue {
         if let Some(dead_letters) = request_with_retry(
             context,
             DEAD_LETTERS,
-            (Invariant::RecoversAfterFaults, "cannot be read"),
+            (Invariant::RecoversAfterFaults, "cannot be read", RECOVERY_TIMEOUT),
             read,
         )
         .await
