@@ -6,8 +6,8 @@ use crate::oneshot::Receiver;
 use crate::partition::gaps_of;
 use crate::partition::{Partition, unknown_share_group};
 use crate::shares::{
-    AcknowledgeType, Acquired, Command, Counts, Holder, JobOrder, Member, RecordState, Rules, Share, Start,
-    StoredOffsets, Terms,
+    AcknowledgeType, Acquired, Command, Counts, DISCONNECT_GRACE, Holder, JobOrder, Member, RecordState,
+    Rules, Share, Start, StoredOffsets, Terms,
 };
 use crate::stored_offsets::stored_offsets;
 use bytes::Bytes;
@@ -24,9 +24,6 @@ use std::time::Duration;
 pub(super) const RECORD_BYTES_ESTIMATE: usize = 4096;
 /// How often an acknowledgement that waits for the journal checks whether the disk is full.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// How long the locks of an ordered queue outlast their worker's connection.
-pub const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
 
 /// The limits of one acquire request.
 #[derive(Clone, Copy, Debug)]
@@ -397,8 +394,8 @@ impl<B: IoBackend> SharePartitions<B> {
         Ok(())
     }
 
-    /// Lets a connection's locks in an ordered queue last for `by` from now, but no longer than `held_max` from
-    /// their delivery. Returns whether the connection holds any.
+    /// Extends a connection's locks in an ordered queue for a worker that counts as alive for `by`, but no longer
+    /// than `held_max` from their delivery. Returns whether the connection holds any.
     ///
     /// # Errors
     /// [`Code::NotLeader`], if this replica does not lead.
@@ -415,7 +412,7 @@ impl<B: IoBackend> SharePartitions<B> {
         };
         let now = self.delivery_time();
         let holds_locks = partition.with_acquisitions(share, now, |acquisitions, _, _| {
-            acquisitions.extend_locks(connection, now.mono.plus(by), held_max)
+            acquisitions.extend_locks(connection, now.mono, by, held_max)
         })?;
         Ok(holds_locks == Some(true))
     }

@@ -14,8 +14,8 @@ mod terms;
 mod tests;
 
 pub use acquisitions::{
-    AcknowledgeType, Acquired, Acquisitions, Counts, Holder, IndexedJobs, JobState, Member, PartitionBounds,
-    Scan, TIME_FOR_JOBS_MAX,
+    AcknowledgeType, Acquired, Acquisitions, Counts, DISCONNECT_GRACE, Holder, IndexedJobs, JobState, Member,
+    PartitionBounds, Scan, TIME_FOR_JOBS_MAX,
 };
 pub use command::{Acknowledge, Command};
 pub use gaps::StoredOffsets;

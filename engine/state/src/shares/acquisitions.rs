@@ -8,7 +8,7 @@ mod locks;
 
 pub use indexed::{IndexedJobs, Scan};
 pub use job_states::JobState;
-pub use locks::TIME_FOR_JOBS_MAX;
+pub use locks::{DISCONNECT_GRACE, TIME_FOR_JOBS_MAX};
 
 use super::gaps::WindowGaps;
 use super::job_index::JobIndex;

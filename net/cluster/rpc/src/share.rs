@@ -61,7 +61,7 @@ pub struct ExtendLocks {
     pub raft_group: RaftGroupId,
     /// The session's connection.
     pub connection: u64,
-    /// The locks last for this long from now.
+    /// The worker counts as alive for this long from now.
     pub by_ms: u64,
     /// No lock is extended beyond this time after its job's delivery.
     pub held_ms_max: u64,

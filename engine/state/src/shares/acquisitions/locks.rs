@@ -12,6 +12,9 @@ use std::time::Duration;
 /// The longest time for which a Kafka worker's locks are extended. It is Kafka's default `max.poll.interval.ms`.
 pub const TIME_FOR_JOBS_MAX: Duration = Duration::from_secs(300);
 
+/// How long the locks of an ordered queue outlast their worker's connection.
+pub const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
+
 /// The locks that an earlier leader has granted. Each of them is an acquired slot too.
 #[derive(Clone, Debug)]
 pub(super) struct InheritedLocks(RangeMap<Offset, Holder>);
@@ -120,16 +123,21 @@ impl Acquisitions {
         self.slots.extend(shortened);
     }
 
-    /// Lets a connection's locks last until `to`, but no longer than `held_max` from their delivery. Returns
-    /// whether the connection holds any.
-    pub fn extend_locks(&mut self, connection: u64, to: Mono, held_max: Duration) -> bool {
+    /// Extends a connection's locks for a worker that counts as alive for `by`, but no longer than `held_max`
+    /// from their delivery. Returns whether the connection holds any.
+    ///
+    /// `by` ends a grace period after the worker's last heartbeat. While the connection is open, that heartbeat
+    /// counts as a renewal instead, so a delay of the next ones does not end the locks.
+    pub fn extend_locks(&mut self, connection: u64, now: Mono, by: Duration, held_max: Duration) -> bool {
         let mut extended = Vec::new();
         let mut owner = None;
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
-            if let Slot::Acquired { holder, since, until, .. } = &mut slot
+            if let Slot::Acquired { holder, since, until, lock, is_disconnected, .. } = &mut slot
                 && holder.connection == connection
             {
                 owner = Some(*holder);
+                let is_renewal = !*is_disconnected && !by.is_zero();
+                let to = now.plus(if is_renewal { by + lock.saturating_sub(DISCONNECT_GRACE) } else { by });
                 *until = to.min(since.plus(held_max)).max(*until);
                 extended.push((range.clone(), slot));
             }
@@ -139,6 +147,23 @@ impl Acquisitions {
             self.note_extended(holder);
         }
         owner.is_some()
+    }
+
+    /// Gives the locks back the time from `paused_at` to `now`, in which the leader could not receive renewals.
+    pub fn discount_pause(&mut self, paused_at: Mono, now: Mono) {
+        let pause = now.since(paused_at);
+        let mut shifted = Vec::new();
+        for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
+            if let Slot::Acquired { since, until, lock, is_disconnected, .. } = &mut slot
+                && *since < paused_at
+            {
+                // The worker may have renewed or disconnected since the pause.
+                let latest = now.plus(if *is_disconnected { DISCONNECT_GRACE.min(*lock) } else { *lock });
+                (*since, *until) = (since.plus(pause), until.plus(pause).min(latest).max(*until));
+                shifted.push((range.clone(), slot));
+            }
+        }
+        self.slots.extend(shifted);
     }
 
     /// Adds a session to the extended ones. Those without locks are removed only once they are the majority,

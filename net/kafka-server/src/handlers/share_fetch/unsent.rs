@@ -5,8 +5,7 @@
 use super::locate_share_partition;
 use crate::context::RequestContext;
 use crate::share_session::ShareSession;
-use flumen_engine::share_partitions::DISCONNECT_GRACE;
-use flumen_engine::shares::AcknowledgeType;
+use flumen_engine::shares::{AcknowledgeType, DISCONNECT_GRACE};
 use flumen_io::IoBackend;
 use flumen_kafka::share::SharePartition;
 use flumen_model::RaftGroupId;

@@ -181,6 +181,11 @@ impl Three {
         NativeClient::connect_to(&self.backend, self.node(id).machine.address(NATIVE), shard).await
     }
 
+    /// The same in the newest version of the protocol, which workers need.
+    pub async fn worker_client(&self, id: i32, shard: u16) -> Rc<NativeClient> {
+        NativeClient::connect_newest_to(&self.backend, self.node(id).machine.address(NATIVE), shard).await
+    }
+
     /// Drops all packets between two nodes.
     pub fn cut(&self, a: i32, b: i32) {
         self.cluster.set_links(&self.node(a).machine, &self.node(b).machine, Link::CUT);

@@ -42,11 +42,13 @@ fn a_member_that_sends_heartbeats_has_one_lock_time_for_each_of_its_jobs_and_no_
 }
 
 #[test]
-fn a_frozen_member_loses_its_jobs_after_one_lock_time() {
+fn a_frozen_member_loses_its_jobs_one_lock_time_after_its_last_heartbeat() {
     on_a_node(|fixture| async move {
         let (member, epoch) = member_with_four_jobs(&fixture).await;
-        send_heartbeats(&fixture, &member, epoch, 2).await;
+        send_heartbeats(&fixture, &member, epoch, 12).await;
         fixture.sleep_ms(9000).await;
+        assert!(!has_free_job(&fixture).await, "its heartbeats may just be delayed");
+        fixture.sleep_ms(1500).await;
         assert!(has_free_job(&fixture).await);
     });
 }
