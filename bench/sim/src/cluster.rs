@@ -80,6 +80,8 @@ const TOPIC: &str = "orders";
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time allowed for full recovery after all faults have ended.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for an ordered queue, which keeps a vanished worker's locks for 150 s after a node has fallen silent.
+const ORDERED_RECOVERY_TIMEOUT: Duration = RECOVERY_TIMEOUT.saturating_add(Duration::from_secs(150));
 /// The time allowed until clients are served again while one node is faulty, including their own request
 /// timeouts.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(7);

@@ -10,7 +10,7 @@ use super::context::ClusterContext;
 use super::fault::FaultKind;
 use super::partition_client::PartitionClient;
 use super::reader::{EARLIEST, LATEST, offset_of};
-use super::{RECOVERY_TIMEOUT, verify};
+use super::{ORDERED_RECOVERY_TIMEOUT, RECOVERY_TIMEOUT, verify};
 use crate::oracle::{Invariant, Violation};
 use crate::rng;
 use flumen_io::{IoBackend, Mono};
@@ -34,8 +34,6 @@ const DEAD_LETTERS: &str = "dlq.jobs";
 pub(super) const TOPICS: [&str; 2] = [QUEUE, DEAD_LETTERS];
 const LOCK: Duration = Duration::from_secs(1);
 const DELIVERIES_MAX: u8 = 3;
-/// After a node has fallen silent, an ordered queue keeps the locks of a vanished worker for this long.
-const LOCKS_AFTER_SILENCE: Duration = Duration::from_secs(150);
 
 /// The queue under test and its delivery history.
 pub(super) struct Queue {
@@ -185,7 +183,7 @@ impl Queue {
         let context = &self.context;
         context.until(RECOVERY_TIMEOUT, || self.busy.get() == 0).await;
         let mut last = Worker::new(self, context.plan.workers);
-        let timeout = RECOVERY_TIMEOUT + if self.has_keys { LOCKS_AFTER_SILENCE } else { Duration::ZERO };
+        let timeout = if self.has_keys { ORDERED_RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT };
         let redelivers = async |partition_client: &mut PartitionClient| {
             if self.produce(partition_client, &[Job::default()], 1).await.is_none() {
                 // The queue may be full.

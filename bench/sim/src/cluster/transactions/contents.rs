@@ -4,7 +4,7 @@ use super::reader::Reader;
 use super::share_consumer::{AUDITORS, ShareConsumer};
 use super::{KAFKA_WRITERS, OUTPUT, PARTITIONS, TOPIC, TransactionalTopic};
 use crate::cluster::backup::back_up_once;
-use crate::cluster::{RECOVERY_TIMEOUT, sim_node};
+use crate::cluster::{ORDERED_RECOVERY_TIMEOUT, RECOVERY_TIMEOUT, sim_node};
 use crate::oracle::Invariant;
 use crate::oracle::transactions::{Contents, RecordId};
 use crate::rng;
@@ -25,7 +25,8 @@ impl TransactionalTopic {
         required: &[usize],
     ) -> Option<Contents> {
         let read = Box::pin(self.read_contents(restored));
-        let Ok(contents) = timeout(&self.context.backend, RECOVERY_TIMEOUT, read).await else {
+        let limit = if self.plan.is_ordered_queue() { ORDERED_RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT };
+        let Ok(contents) = timeout(&self.context.backend, limit, read).await else {
             self.report(Invariant::LastStableOffsetAdvances, &format!("{object} cannot be read to the end"));
             return None;
         };
