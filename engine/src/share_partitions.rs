@@ -27,9 +27,9 @@ use crate::partition::IndexBudget;
 use crate::shard::ShardHandle;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
-use flumen_model::{Mono, RaftGroupId};
+use flumen_model::RaftGroupId;
 use queue_depth::QueueDepths;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -48,8 +48,6 @@ pub struct SharePartitions<B: IoBackend> {
     index_budget: Rc<IndexBudget>,
     key_samples: RefCell<key_samples::KeySamples>,
     lock_expiries: RefCell<lock_expiries::LockExpiries>,
-    /// The last time at which the maintenance ran.
-    maintained_at: Cell<Mono>,
 }
 
 impl<B: IoBackend> SharePartitions<B> {
@@ -65,7 +63,6 @@ impl<B: IoBackend> SharePartitions<B> {
             index_budget: IndexBudget::new(shard.limits.job_index_bytes),
             key_samples: RefCell::default(),
             lock_expiries: RefCell::default(),
-            maintained_at: Cell::default(),
         }
     }
 

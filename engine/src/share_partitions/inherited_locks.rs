@@ -4,7 +4,9 @@ use super::SharePartitions;
 use crate::partition::Partition;
 use crate::shares::Member;
 use flumen_io::IoBackend;
+use flumen_model::Offset;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -37,6 +39,13 @@ impl<B: IoBackend> SharePartitions<B> {
         let has =
             partition.with_acquisitions(share, now, |acquisitions, _, _| acquisitions.has_inherited_locks());
         matches!(has, Ok(Some(true)))
+    }
+
+    /// Notes that a Kafka worker has renewed these jobs, and so still has them.
+    pub fn confirm_jobs(&self, partition: &Partition<B>, share: &str, jobs: &Range<Offset>) {
+        let now = self.delivery_time();
+        // After an error the renewal fails too.
+        let _ = partition.with_acquisitions(share, now, |acquisitions, _, _| acquisitions.confirm_jobs(jobs));
     }
 
     /// Extends inherited locks by the time for which their members count as alive.

@@ -17,8 +17,6 @@ use std::time::Duration;
 
 /// The maintenance interval for partitions with acquired records.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
-/// After this long without maintenance, the process counts as paused.
-const PAUSED_AFTER: Duration = Duration::from_secs(1);
 
 /// A range of records that must be written to the dead-letter topic.
 pub struct DeadLetterRange<B: IoBackend> {
@@ -59,8 +57,11 @@ impl<B: IoBackend> SharePartitions<B> {
         ended: Option<u64>,
     ) -> Result<Option<Receiver<Result<()>>>> {
         let now = self.delivery_time();
-        self.discount_pause(now);
         let states = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
+            if rules.order.by_key {
+                acquisitions.discount_pause(now.mono);
+                acquisitions.offer_unconfirmed_again(now.mono);
+            }
             let states = acquisitions.expired(ended, rules, now);
             acquisitions.mark_abandoned(&states);
             states
@@ -73,24 +74,6 @@ impl<B: IoBackend> SharePartitions<B> {
         Ok(Some(commit))
     }
 
-    /// Keeps a pause of this process from ending the locks of ordered queues. Their workers may be healthy, with
-    /// their renewals still unread.
-    fn discount_pause(&self, now: Now) {
-        let paused_at = self.maintained_at.replace(now.mono).plus(PAUSED_AFTER);
-        if now.mono <= paused_at {
-            return;
-        }
-        let raft_groups = self.raft_groups.borrow().clone();
-        for partition in raft_groups.iter().filter_map(|raft_group| self.shard.partition(*raft_group).ok()) {
-            for share in partition.share_names().iter().filter(|share| self.is_ordered(&partition, share)) {
-                // After an error the partition has another leader, which starts the lock time again.
-                let _ = partition.with_acquisitions(share, now, |acquisitions, _, _| {
-                    acquisitions.discount_pause(paused_at, now.mono)
-                });
-            }
-        }
-    }
-
     /// Maintains the partitions with acquired records until the shard shuts down.
     pub(crate) fn start(self: &Rc<Self>) {
         self.shard.spawn(self.clone().run());
@@ -100,7 +83,6 @@ impl<B: IoBackend> SharePartitions<B> {
         while !self.shard.is_closing() {
             if self.raft_groups.borrow().is_empty() {
                 self.more.notified().await;
-                self.maintained_at.set(self.shard.backend.now());
                 continue;
             }
             self.shard.backend.sleep(MAINTENANCE_INTERVAL).await;

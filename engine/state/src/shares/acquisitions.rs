@@ -173,6 +173,8 @@ pub struct Acquisitions {
     /// When the leader last checked whether the holders of the inherited locks are alive. Such a lock expires
     /// only by that time, so a late check cannot cost a live worker its jobs.
     inherited_checked_at: Mono,
+    /// When the leader last looked for expired locks of an ordered queue.
+    expiry_checked_at: Mono,
     /// The Kafka sessions whose locks the node has extended. Some may hold none any more.
     extended: Vec<Holder>,
     /// The unfinished records whose last delivery ended without an acknowledgement, as when a worker crashes.
@@ -207,6 +209,7 @@ impl Acquisitions {
             unread,
             inherited,
             inherited_checked_at: now,
+            expiry_checked_at: now,
             extended: Vec::new(),
             abandoned: OffsetRanges::default(),
             has_replicated_locks: false,

@@ -7,7 +7,7 @@ use flumen_engine::groups::{
     AlterGroupSettings, AnyGroupRequest, DeleteGroups, DescribeShareGroups, ShareGroup,
 };
 use flumen_engine::metadata::Command;
-use flumen_engine::shares::Share;
+use flumen_engine::shares::{AcknowledgeType, Share};
 use flumen_engine::{Feature, Partition};
 use flumen_io::IoBackend;
 use flumen_model::{Kind, Result};
@@ -67,6 +67,9 @@ impl<B: IoBackend> ShardService<B> {
         let partition = self.partition(acknowledge.raft_group, None)?;
         let acknowledgements = acknowledge.ranges();
         self.shard.jobs().shares.check_acquired(&partition, &share, acknowledge.member, &acknowledgements)?;
+        for (jobs, _) in acknowledgements.iter().filter(|(_, kind)| *kind == AcknowledgeType::Renew) {
+            self.shard.jobs().shares.confirm_jobs(&partition, &share, jobs);
+        }
         self.shard.jobs().shares.acknowledge(&partition, &share, acknowledge.member, &acknowledgements).await
     }
 

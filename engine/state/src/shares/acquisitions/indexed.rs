@@ -384,7 +384,9 @@ impl IndexedJobs<'_> {
         let lock = self.rules.lock;
         for &Acquired { first, end, deliveries } in &acquired[before..] {
             self.index.mark_in_flight(first..end);
-            self.inherited.remove(&(first..end));
+            if self.resumed.is_some() {
+                self.inherited.mark_sent_again(first..end);
+            }
             self.slots.insert(
                 first..end,
                 Slot::Acquired {

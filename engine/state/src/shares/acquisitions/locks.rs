@@ -4,7 +4,7 @@
 use super::{AT_ONCE, Acquired, Acquisitions, Holder, Member, Slot, not_acquired};
 use crate::shares::{Ledger, RecordState};
 use flumen_model::{Mono, Offset, Result};
-use rangemap::RangeMap;
+use rangemap::{RangeMap, RangeSet};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
@@ -15,9 +15,19 @@ pub const TIME_FOR_JOBS_MAX: Duration = Duration::from_secs(300);
 /// How long the locks of an ordered queue outlast their worker's connection.
 pub const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
 
+/// After this long without a check for expired locks, the leader counts as paused.
+const PAUSED_AFTER: Duration = Duration::from_secs(1);
+
+/// The connection of a lock that waits for its member's next fetch in any session.
+const NO_SESSION: u64 = 0;
+
 /// The locks that an earlier leader has granted. Each of them is an acquired slot too.
 #[derive(Clone, Debug)]
-pub(super) struct InheritedLocks(RangeMap<Offset, Holder>);
+pub(super) struct InheritedLocks {
+    holders: RangeMap<Offset, Holder>,
+    /// The jobs that a Kafka worker has got again in a new session, until it renews or acknowledges them.
+    unconfirmed: RangeSet<Offset>,
+}
 
 impl InheritedLocks {
     /// Adds a ledger's locks to the slots. Their leader's lease has ended before `now`, and so have its
@@ -43,27 +53,44 @@ impl InheritedLocks {
                 holders.insert(range.clone(), holder);
             }
         }
-        InheritedLocks(holders)
+        InheritedLocks { holders, unconfirmed: RangeSet::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.holders.is_empty()
     }
 
     pub(super) fn contains(&self, offset: Offset) -> bool {
-        self.0.contains_key(&offset)
+        self.holders.contains_key(&offset)
     }
 
     #[inline]
     pub(super) fn remove(&mut self, range: &Range<Offset>) {
-        if !self.0.is_empty() {
-            self.0.remove(range.clone());
+        if !self.holders.is_empty() {
+            self.holders.remove(range.clone());
+        }
+        self.confirm(range);
+    }
+
+    /// Notes that a worker has got its jobs in a new session.
+    pub(super) fn mark_sent_again(&mut self, range: Range<Offset>) {
+        let is_last_offer = self.holders.get(&range.start).is_some_and(|old| old.connection == NO_SESSION);
+        self.remove(&range);
+        if !is_last_offer {
+            self.unconfirmed.insert(range);
+        }
+    }
+
+    #[inline]
+    fn confirm(&mut self, range: &Range<Offset>) {
+        if !self.unconfirmed.is_empty() {
+            self.unconfirmed.remove(range.clone());
         }
     }
 
     /// The jobs that a member has acquired in another session.
     pub(super) fn of_earlier_session(&self, holder: Holder) -> impl Iterator<Item = Offset> {
-        let own = self.0.iter().filter(move |(_, old)| old.member == holder.member && **old != holder);
+        let own = self.holders.iter().filter(move |(_, old)| old.member == holder.member && **old != holder);
         own.flat_map(|(range, _)| (range.start.0..range.end.0).map(Offset))
     }
 }
@@ -149,8 +176,13 @@ impl Acquisitions {
         owner.is_some()
     }
 
-    /// Gives the locks back the time from `paused_at` to `now`, in which the leader could not receive renewals.
-    pub fn discount_pause(&mut self, paused_at: Mono, now: Mono) {
+    /// Gives the locks back the time in which the leader was paused or had no lease, and so could not receive
+    /// renewals. Call it before every check for expired locks.
+    pub fn discount_pause(&mut self, now: Mono) {
+        let paused_at = std::mem::replace(&mut self.expiry_checked_at, now).plus(PAUSED_AFTER);
+        if now <= paused_at {
+            return;
+        }
         let pause = now.since(paused_at);
         let mut shifted = Vec::new();
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
@@ -164,6 +196,31 @@ impl Acquisitions {
             }
         }
         self.slots.extend(shifted);
+    }
+
+    /// Notes that a Kafka worker has renewed these jobs, and so still has them.
+    pub fn confirm_jobs(&mut self, range: &Range<Offset>) {
+        self.inherited.confirm(range);
+    }
+
+    /// Treats the ending locks of unconfirmed jobs as inherited, so that their worker gets them once more. After
+    /// a leader change, Java's consumer can fail a renewal by itself, and then forgets a job that still runs.
+    pub fn offer_unconfirmed_again(&mut self, now: Mono) {
+        let unconfirmed = self.inherited.unconfirmed.iter().flat_map(|range| {
+            let slots = self.slots.overlapping(range);
+            slots.map(|(held, slot)| (held.start.max(range.start)..held.end.min(range.end), *slot))
+        });
+        for (range, mut slot) in Vec::from_iter(unconfirmed) {
+            if let Slot::Acquired { holder, until, is_disconnected: false, .. } = &mut slot
+                && *until <= now
+            {
+                // The lock lasts until the next check of its holder.
+                *until = Mono(now.0 + 1);
+                self.inherited.confirm(&range);
+                self.inherited.holders.insert(range.clone(), Holder { connection: NO_SESSION, ..*holder });
+                self.slots.insert(range, slot);
+            }
+        }
     }
 
     /// Adds a session to the extended ones. Those without locks are removed only once they are the majority,
@@ -246,7 +303,7 @@ impl Acquisitions {
             {
                 let range = offset..offset.plus(1);
                 if let Some(RecordState::Locked { holder, .. }) = ledger.runs().get(&offset) {
-                    self.inherited.0.insert(range, *holder);
+                    self.inherited.holders.insert(range, *holder);
                     continue;
                 }
                 let state = RecordState::Released { deliveries: deliveries.saturating_sub(1), due: AT_ONCE };

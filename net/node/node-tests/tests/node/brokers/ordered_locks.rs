@@ -5,6 +5,7 @@ use crate::brokers::fixture::{SECOND, Three, on_three, others, topic};
 use crate::share_groups::fixture::{ACCEPT, Fixture, Member, QUEUE, TOPIC};
 use flumen_io::IoBackend;
 use flumen_wire::TakeRequest;
+use std::rc::Rc;
 
 async fn fixture_on(three: &Three, id: i32) -> Fixture {
     Fixture { backend: three.backend.clone(), admin: three.client(id).await }
@@ -60,24 +61,28 @@ fn a_silent_member_gets_no_such_time_after_a_process_has_exited() {
     }
 }
 
+/// A native worker takes a job with a lock of 10 s, and never renews it.
+async fn pause_under_a_lock(three: Rc<Three>, replicas: i16) {
+    let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
+    three.make(topic(TOPIC, 1, replicas, &settings)).await;
+    let leader = three.leader(TOPIC).await;
+    fixture_on(&three, leader).await.produce(0, 1).await;
+    let workers = [three.worker_client(leader, 0).await, three.worker_client(leader, 1).await];
+    let groups = workers[0].groups(TOPIC).await;
+    let take = TakeRequest { groups, worker: 1, records_max: 1, bytes_max: 1024, wait_ms: 1000 };
+    let taken = [workers[0].call(&take).await, workers[1].call(&take).await];
+    assert_eq!(taken.iter().flatten().flat_map(|reply| &reply.lent).count(), 1, "{taken:?}");
+    three.backend.sleep(2 * SECOND).await;
+    three.pause(&[1, 2, 3], 20 * SECOND).await;
+    three.backend.sleep(6 * SECOND).await;
+    assert!(!has_free_job(&three, leader).await, "{replicas} replicas");
+    three.backend.sleep(11 * SECOND).await;
+    assert!(has_free_job(&three, leader).await, "{replicas} replicas");
+}
+
 #[test]
 fn the_time_for_which_the_leader_is_paused_does_not_count_against_a_lock() {
-    on_three(31, move |three| async move {
-        let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
-        three.make(topic(TOPIC, 1, 1, &settings)).await;
-        let leader = three.leader(TOPIC).await;
-        let fixture = fixture_on(&three, leader).await;
-        fixture.produce(0, 1).await;
-        let workers = [three.worker_client(leader, 0).await, three.worker_client(leader, 1).await];
-        let groups = workers[0].groups(TOPIC).await;
-        let take = TakeRequest { groups, worker: 1, records_max: 1, bytes_max: 1024, wait_ms: 1000 };
-        let taken = [workers[0].call(&take).await, workers[1].call(&take).await];
-        assert_eq!(taken.iter().flatten().flat_map(|reply| &reply.lent).count(), 1, "{taken:?}");
-        three.backend.sleep(2 * SECOND).await;
-        three.pause(&[leader], 20 * SECOND).await;
-        three.backend.sleep(6 * SECOND).await;
-        assert!(!has_free_job(&three, leader).await);
-        three.backend.sleep(3 * SECOND).await;
-        assert!(has_free_job(&three, leader).await);
-    });
+    for replicas in [1, 3] {
+        on_three(31, move |three| pause_under_a_lock(three, replicas));
+    }
 }

@@ -95,3 +95,41 @@ fn a_member_keeps_its_jobs_until_it_could_have_found_a_new_coordinator() {
         assert!(has_free_job(&fixture).await);
     });
 }
+
+/// A member that has just got its only job again in a new session, and its heartbeat epoch.
+async fn resumed_member(fixture: &Fixture) -> (Member, i32) {
+    fixture.create(1, &[QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")]).await;
+    fixture.produce(0, 1).await;
+    let mut member = fixture.member(TOPIC).await;
+    let epoch = member.heartbeat(0).await.member_epoch;
+    assert_eq!(member.acquire(500, 100).await, [(0, 0, 0, 1)]);
+    member.client = KafkaClient::connect(&fixture.backend).await;
+    member.epoch = 0;
+    send_heartbeats(fixture, &member, epoch, 1).await;
+    assert_eq!(member.acquire(500, 0).await, [(0, 0, 0, 1)]);
+    (member, epoch)
+}
+
+#[test]
+fn a_member_that_has_dropped_a_job_after_a_reconnect_gets_it_once_more_when_its_lock_ends() {
+    on_a_node(|fixture| async move {
+        let (mut member, epoch) = resumed_member(&fixture).await;
+        send_heartbeats(&fixture, &member, epoch, 9).await;
+        assert_eq!(member.acquire(500, 0).await, [], "it may still have the job");
+        send_heartbeats(&fixture, &member, epoch, 3).await;
+        assert!(!has_free_job(&fixture).await);
+        assert_eq!(member.acquire(500, 0).await, [(0, 0, 0, 1)]);
+        send_heartbeats(&fixture, &member, epoch, 11).await;
+        assert!(has_free_job(&fixture).await);
+    });
+}
+
+#[test]
+fn a_member_that_has_renewed_a_job_after_a_reconnect_loses_it_when_its_lock_ends() {
+    on_a_node(|fixture| async move {
+        let (mut member, epoch) = resumed_member(&fixture).await;
+        assert_eq!(member.acknowledge(0, 0, &[RENEW]).await, 0);
+        send_heartbeats(&fixture, &member, epoch, 11).await;
+        assert!(has_free_job(&fixture).await);
+    });
+}
