@@ -16,7 +16,7 @@ use super::sim_node::{self, SimNode};
 use super::topology::TopologyChanger;
 use super::transactions::TransactionalTopic;
 use super::{
-    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, TOPIC, connections, hardware, idle, impatient,
+    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, RECOVERY_TIMEOUT, TOPIC, connections, hardware, idle, impatient,
     partition_client::PartitionClient, reader, security, verify,
 };
 use crate::oracle::{Invariant, Oracle, Violation};
@@ -239,7 +239,9 @@ async fn run_script(context: &Rc<ClusterContext>) {
     end_faults(context);
     topology_changed.await;
     refuse_on_removed_machines(context);
-    verify::all_clients_served(context, &clients).await;
+    // A locked key can fill a bounded queue, and so stop its producers.
+    let timeout = transactional.as_ref().map_or(RECOVERY_TIMEOUT, |topic| topic.recovery_timeout());
+    verify::all_clients_served(context, &clients, timeout).await;
     context.end();
     verify::all_requests_resolved(context, &clients).await;
     if let Some(queue) = &queue {
@@ -309,7 +311,7 @@ async fn inject_faults(context: &Rc<ClusterContext>, steady: &[Rc<Progress>]) ->
 
 /// Injects one fault and checks that the other nodes serve all clients before it ends.
 async fn check_failover(context: &Rc<ClusterContext>, steady: &[Rc<Progress>], fault: ClusterFault) {
-    verify::all_clients_served(context, steady).await;
+    verify::all_clients_served(context, steady, RECOVERY_TIMEOUT).await;
     let description = format!("{:?} of {:?}", fault.kind, fault.target);
     let duration = fault.duration;
     let under_way = context.backend.spawn(fault.inject(context.clone()));

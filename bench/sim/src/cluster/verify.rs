@@ -25,18 +25,19 @@ use std::time::Duration;
 const FREE_FILES_MIN: usize = JOURNAL_FILES / 2;
 
 /// Checks that every producer and consumer group client gets a new ack.
-pub(super) async fn all_clients_served(context: &Rc<ClusterContext>, clients: &[Rc<Progress>]) {
+pub(super) async fn all_clients_served(
+    context: &Rc<ClusterContext>,
+    clients: &[Rc<Progress>],
+    timeout: Duration,
+) {
     let healed_at = context.backend.now().0;
     let is_served = || clients.iter().all(|client| client.acked_at.get() > healed_at);
-    if !context.until(RECOVERY_TIMEOUT, is_served).await {
+    if !context.until(timeout, is_served).await {
         let waiting = clients.iter().filter(|client| client.acked_at.get() <= healed_at);
         let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
         context.report(
             Invariant::RecoversAfterFaults,
-            format!(
-                "{RECOVERY_TIMEOUT:?} after the last fault, {} clients are not served: {why:?}",
-                why.len()
-            ),
+            format!("{timeout:?} after the last fault, {} clients are not served: {why:?}", why.len()),
         );
     }
     let took = Duration::from_nanos(context.backend.now().0 - healed_at).as_millis() as u64;

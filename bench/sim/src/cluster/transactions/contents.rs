@@ -17,6 +17,10 @@ use std::time::Duration;
 const BACKUPS: usize = 3;
 
 impl TransactionalTopic {
+    pub(in crate::cluster) fn recovery_timeout(&self) -> Duration {
+        if self.plan.is_ordered_queue() { ORDERED_RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT }
+    }
+
     /// Waits until no transaction is open, and checks everything that is committed.
     pub(super) async fn check_contents(
         self: &Rc<Self>,
@@ -25,8 +29,7 @@ impl TransactionalTopic {
         required: &[usize],
     ) -> Option<Contents> {
         let read = Box::pin(self.read_contents(restored));
-        let limit = if self.plan.is_ordered_queue() { ORDERED_RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT };
-        let Ok(contents) = timeout(&self.context.backend, limit, read).await else {
+        let Ok(contents) = timeout(&self.context.backend, self.recovery_timeout(), read).await else {
             self.report(Invariant::LastStableOffsetAdvances, &format!("{object} cannot be read to the end"));
             return None;
         };
