@@ -11,8 +11,8 @@ use crate::groups::Now;
 use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::raft_replica::Role;
 use crate::shares::{
-    Acknowledge, Acquired, Acquisitions, Command, Holder, Ledger, PartitionBounds, RecordState, Rules, Share,
-    Shares, Terms,
+    Acknowledge, Acquired, Acquisitions, Command, Holder, Ledger, Member, PartitionBounds, RecordState,
+    Rules, Share, Shares, Terms,
 };
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -297,6 +297,18 @@ pub(crate) fn withdraw_jobs<B: IoBackend>(
         && let Some(acquisitions) = shares.acquisitions.borrow_mut().get_mut(share)
     {
         acquisitions.withdraw(holder, acquired, ledger);
+    }
+}
+
+/// Lets a Kafka worker get jobs again whose renewal was refused. It needs no lease.
+pub(crate) fn offer_jobs_again<B: IoBackend>(
+    partition: &Partition<B>,
+    share: &str,
+    member: Member,
+    jobs: &Range<Offset>,
+) {
+    if let Some(acquisitions) = partition.shares.acquisitions.borrow_mut().get_mut(share) {
+        acquisitions.offer_again(member, jobs);
     }
 }
 

@@ -1,7 +1,7 @@
 //! The locks that a shard's partitions have inherited from earlier leaders, for the task that extends them.
 
 use super::SharePartitions;
-use crate::partition::Partition;
+use crate::partition::{Partition, offer_jobs_again};
 use crate::shares::Member;
 use flumen_io::IoBackend;
 use flumen_model::Offset;
@@ -41,11 +41,23 @@ impl<B: IoBackend> SharePartitions<B> {
         matches!(has, Ok(Some(true)))
     }
 
-    /// Notes that a Kafka worker has renewed these jobs, and so still has them.
-    pub fn confirm_jobs(&self, partition: &Partition<B>, share: &str, jobs: &Range<Offset>) {
+    /// Notes the outcome of a Kafka worker's renewal. After a refusal, its client no longer has the jobs.
+    pub fn record_renewal(
+        &self,
+        partition: &Partition<B>,
+        share: &str,
+        member: Member,
+        jobs: &Range<Offset>,
+        is_refused: bool,
+    ) {
         let now = self.delivery_time();
-        // After an error the renewal fails too.
-        let _ = partition.with_acquisitions(share, now, |acquisitions, _, _| acquisitions.confirm_jobs(jobs));
+        if is_refused
+            || partition
+                .with_acquisitions(share, now, |acquisitions, _, _| acquisitions.confirm_jobs(jobs))
+                .is_err()
+        {
+            offer_jobs_again(partition, share, member, jobs);
+        }
     }
 
     /// Extends inherited locks by the time for which their members count as alive.

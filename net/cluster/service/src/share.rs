@@ -10,7 +10,7 @@ use flumen_engine::metadata::Command;
 use flumen_engine::shares::{AcknowledgeType, Share};
 use flumen_engine::{Feature, Partition};
 use flumen_io::IoBackend;
-use flumen_model::{Kind, Result};
+use flumen_model::{Code, Kind, Result};
 use flumen_rpc::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, ChangeMetadata, CloseShareSession, CountShared,
     ExtendLocks, QueueStatus, ResetShared, single_result,
@@ -63,14 +63,18 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn acknowledge_shared(self: Rc<Self>, request: AcknowledgeShared) -> Result<()> {
         let AcknowledgeShared { share, acknowledge } = request;
-        self.shard.jobs().shares.wait_to_acknowledge().await;
+        let shares = &self.shard.jobs().shares;
+        shares.wait_to_acknowledge().await;
         let partition = self.partition(acknowledge.raft_group, None)?;
-        let acknowledgements = acknowledge.ranges();
-        self.shard.jobs().shares.check_acquired(&partition, &share, acknowledge.member, &acknowledgements)?;
-        for (jobs, _) in acknowledgements.iter().filter(|(_, kind)| *kind == AcknowledgeType::Renew) {
-            self.shard.jobs().shares.confirm_jobs(&partition, &share, jobs);
+        let (member, acknowledgements) = (acknowledge.member, acknowledge.ranges());
+        let held = shares.check_acquired(&partition, &share, member, &acknowledgements);
+        if !held.as_ref().is_err_and(|error| error.code == Code::InvalidRequest) {
+            for (jobs, _) in acknowledgements.iter().filter(|(_, kind)| *kind == AcknowledgeType::Renew) {
+                shares.record_renewal(&partition, &share, member, jobs, held.is_err());
+            }
         }
-        self.shard.jobs().shares.acknowledge(&partition, &share, acknowledge.member, &acknowledgements).await
+        held?;
+        shares.acknowledge(&partition, &share, member, &acknowledgements).await
     }
 
     pub(crate) async fn close_share_session(self: Rc<Self>, request: CloseShareSession) -> Result<()> {

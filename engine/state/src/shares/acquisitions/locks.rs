@@ -81,6 +81,11 @@ impl InheritedLocks {
         }
     }
 
+    fn offer_again(&mut self, range: Range<Offset>, member: Member) {
+        self.confirm(&range);
+        self.holders.insert(range, Holder { member, connection: NO_SESSION });
+    }
+
     #[inline]
     fn confirm(&mut self, range: &Range<Offset>) {
         if !self.unconfirmed.is_empty() {
@@ -203,6 +208,19 @@ impl Acquisitions {
         self.inherited.confirm(range);
     }
 
+    /// Treats a Kafka worker's locks in an ordered queue as inherited, so that it gets the jobs again. Its client
+    /// forgets a job whose renewal has failed, although the job still runs.
+    pub fn offer_again(&mut self, member: Member, jobs: &Range<Offset>) {
+        if !self.index.as_ref().is_some_and(|index| index.order.by_key) {
+            return;
+        }
+        for (held, slot) in self.slots.overlapping(jobs) {
+            if matches!(slot, Slot::Acquired { holder, .. } if holder.member == member) {
+                self.inherited.offer_again(held.start.max(jobs.start)..held.end.min(jobs.end), member);
+            }
+        }
+    }
+
     /// Treats the ending locks of unconfirmed jobs as inherited, so that their worker gets them once more. After
     /// a leader change, Java's consumer can fail a renewal by itself, and then forgets a job that still runs.
     pub fn offer_unconfirmed_again(&mut self, now: Mono) {
@@ -216,8 +234,7 @@ impl Acquisitions {
             {
                 // The lock lasts until the next check of its holder.
                 *until = Mono(now.0 + 1);
-                self.inherited.confirm(&range);
-                self.inherited.holders.insert(range.clone(), Holder { connection: NO_SESSION, ..*holder });
+                self.inherited.offer_again(range.clone(), holder.member);
                 self.slots.insert(range, slot);
             }
         }

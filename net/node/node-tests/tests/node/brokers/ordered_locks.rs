@@ -2,8 +2,9 @@
 //! a Kafka client sends no further one until its own request has timed out.
 
 use crate::brokers::fixture::{SECOND, Three, on_three, others, topic};
-use crate::share_groups::fixture::{ACCEPT, Fixture, Member, QUEUE, TOPIC};
+use crate::share_groups::fixture::{ACCEPT, Fixture, Member, QUEUE, RENEW, TOPIC};
 use flumen_io::IoBackend;
+use flumen_kafka::codes;
 use flumen_wire::TakeRequest;
 use std::rc::Rc;
 
@@ -85,4 +86,17 @@ fn the_time_for_which_the_leader_is_paused_does_not_count_against_a_lock() {
     for replicas in [1, 3] {
         on_three(31, move |three| pause_under_a_lock(three, replicas));
     }
+}
+
+#[test]
+fn a_member_whose_renewal_is_refused_for_lack_of_a_lease_gets_the_job_again() {
+    on_three(31, move |three| async move {
+        let mut member = busy_member(&three).await;
+        let paused = three.clone();
+        drop(three.backend.spawn(async move { paused.pause(&[1, 2, 3], 3 * SECOND).await }));
+        three.backend.sleep(SECOND).await;
+        assert_eq!(member.acknowledge(5, 5, &[RENEW]).await, codes::NOT_LEADER_OR_FOLLOWER);
+        three.backend.sleep(SECOND).await;
+        assert_eq!(member.acquire(500, 100).await, [(0, 5, 5, 1)]);
+    });
 }
