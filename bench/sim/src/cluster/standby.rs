@@ -288,7 +288,11 @@ impl Standby {
         join2(consuming, promoting).await;
         for reader in [&mut history, &mut source, &mut standby] {
             self.retry(async || {
-                reader.advance().await.then_some(()).ok_or("a partition cannot be read to its end".to_owned())
+                reader
+                    .catch_up()
+                    .await
+                    .then_some(())
+                    .ok_or("a partition cannot be read to its end".to_owned())
             })
             .await;
         }

@@ -165,7 +165,7 @@ impl Tiering {
         let mut history = self.history.pop().await.expect("it stays open");
         let mut last = self.reader();
         self.retry(async || {
-            history.advance().await.then_some(()).ok_or("a partition cannot be read")?;
+            history.catch_up().await.then_some(()).ok_or("a partition cannot be read")?;
             self.check_uploaded(&history).await
         })
         .await;
@@ -185,7 +185,7 @@ impl Tiering {
         })
         .await;
         self.retry(async || {
-            let has_all = last.advance().await
+            let has_all = last.catch_up().await
                 && history.logs.iter().filter(|((name, _), _)| name == TOPIC).all(|((_, number), log)| {
                     last.logs
                         .get(&(OUTPUT.to_owned(), *number))

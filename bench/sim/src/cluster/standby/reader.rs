@@ -150,6 +150,22 @@ impl SiteReader {
         SiteReader { backend: backend.clone(), machines, turn: 0, logs: BTreeMap::new() }
     }
 
+    /// Fetches for as long as any partition advances, however long the logs are. Returns whether all are at
+    /// their end.
+    pub(in crate::cluster) async fn catch_up(&mut self) -> bool {
+        loop {
+            let before = self.offsets();
+            let is_complete = self.advance().await;
+            if is_complete || self.offsets() == before {
+                return is_complete;
+            }
+        }
+    }
+
+    fn offsets(&self) -> Vec<u64> {
+        self.logs.values().map(|log| log.next).collect()
+    }
+
     /// Fetches once from each partition. Returns whether all are at their end.
     pub(in crate::cluster) async fn advance(&mut self) -> bool {
         self.turn += 1;
