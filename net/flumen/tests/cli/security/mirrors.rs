@@ -41,6 +41,11 @@ fn each_right_that_changes_on_either_side_is_reported() {
         ok(&copy, "mirror verify old");
     }
 
+    const OWN: &str = "ACLs that were added on this cluster";
+    assert!(!output_text(&run(&copy, "mirror verify old")).contains(OWN));
+    ok(&copy, &format!("acl add {READ} --deny"));
+    assert_output(&run(&copy, "mirror verify old"), 0, OWN);
+
     ok(&source, &format!("acl add {WRITE} --deny"));
     ok(&copy, "mirror acls old");
     assert!(output_text(&run(&copy, "mirror promote old --dry-run")).contains("refuses producers here too"));

@@ -13,6 +13,7 @@ use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_kafka::source::{Bound, ResourceKind};
 use flumen_model::Result;
+use flumen_model::security::AclFilter;
 use std::sync::Arc;
 
 /// Runs a round, and returns what still differs in the topics, their settings and replicas, the groups and
@@ -92,11 +93,16 @@ async fn compare_settings<B: IoBackend>(
 /// What the mirror does not copy, and so is not compared.
 pub(super) fn not_compared<B: IoBackend>(manager: &Manager<B>) -> Result<Vec<String>> {
     let mirror = manager.mirror()?;
+    let copied = security::copied_acls(manager)?.len();
+    let compares_acls = copied > 0 || mirror.options.follows_acls;
+    let has_own_acls = manager.context.view()?.security().acls(&AclFilter::default()).count() > copied;
     let all = [
         (mirror.source.groups.is_empty(), "committed offsets, because the mirror has no --groups"),
+        (!compares_acls, "ACLs, because the mirror has copied none"),
         (
-            security::copied_acls(manager)?.is_empty() && !mirror.options.follows_acls,
-            "ACLs, because the mirror has copied none",
+            compares_acls && has_own_acls,
+            "ACLs that were added on this cluster, because the mirror has not copied them; check \
+             `flumen acl list` for denials",
         ),
         (!mirror.options.follows_users, "users and quotas, because the mirror has no --follow-users"),
     ];
