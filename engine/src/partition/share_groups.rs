@@ -300,7 +300,7 @@ pub(crate) fn withdraw_jobs<B: IoBackend>(
     }
 }
 
-/// Lets a Kafka worker get jobs again whose renewal was refused. It needs no lease.
+/// Lets a Kafka worker get jobs again whose acknowledgement was refused. It needs no lease.
 pub(crate) fn offer_jobs_again<B: IoBackend>(
     partition: &Partition<B>,
     share: &str,

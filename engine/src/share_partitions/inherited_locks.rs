@@ -41,23 +41,48 @@ impl<B: IoBackend> SharePartitions<B> {
         matches!(has, Ok(Some(true)))
     }
 
-    /// Notes the outcome of a Kafka worker's renewal. After a refusal, its client no longer has the jobs.
+    /// Notes that a Kafka worker's acknowledgement is refused. Its client then no longer has the jobs.
+    pub fn record_refusal(
+        &self,
+        partition: &Partition<B>,
+        share: &str,
+        member: Member,
+        jobs: &Range<Offset>,
+    ) {
+        offer_jobs_again(partition, share, member, jobs);
+    }
+
+    /// Notes that a Kafka worker has renewed these jobs, and so still has them.
     pub fn record_renewal(
         &self,
         partition: &Partition<B>,
         share: &str,
         member: Member,
         jobs: &Range<Offset>,
-        is_refused: bool,
     ) {
         let now = self.delivery_time();
-        if is_refused
-            || partition
-                .with_acquisitions(share, now, |acquisitions, _, _| acquisitions.confirm_jobs(jobs))
-                .is_err()
+        if partition
+            .with_acquisitions(share, now, |acquisitions, _, _| acquisitions.confirm_jobs(jobs))
+            .is_err()
         {
-            offer_jobs_again(partition, share, member, jobs);
+            self.record_refusal(partition, share, member, jobs);
         }
+    }
+
+    /// Notes that the jobs which a worker has got within `age` may stay in its buffer for `valid_for`.
+    pub fn mark_busy(
+        &self,
+        partition: &Partition<B>,
+        share: &str,
+        member: Member,
+        age: Duration,
+        valid_for: Duration,
+    ) {
+        let now = self.delivery_time();
+        // After an error, the worker's next renewal reaches the new leader.
+        let _ = partition.with_acquisitions(share, now, |acquisitions, _, _| {
+            acquisitions.mark_busy(member, now.mono, age, valid_for)
+        });
     }
 
     /// Extends inherited locks by the time for which their members count as alive.

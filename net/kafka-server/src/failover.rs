@@ -8,7 +8,7 @@ mod client_profile;
 mod cut_off;
 mod outage;
 
-pub(crate) use client_profile::ClientProfile;
+pub(crate) use client_profile::{ClientProfile, is_java};
 pub(crate) use cut_off::CutOff;
 pub(crate) use outage::Outage;
 

@@ -16,6 +16,7 @@ mod fetch_size;
 mod framing;
 mod handlers;
 mod isolation;
+mod java_worker;
 mod leader_hints;
 mod lock_keeper;
 mod login;

@@ -53,6 +53,11 @@ impl<B: IoBackend> LockKeeper<B> {
         }
     }
 
+    /// Whether a session held locks at their last extension.
+    pub(crate) fn keeps(&self, connection: u64) -> bool {
+        self.sessions.borrow().contains_key(&connection)
+    }
+
     pub(crate) fn forget(&self, connection: u64) {
         self.sessions.borrow_mut().remove(&connection);
     }

@@ -2,6 +2,7 @@
 //! acquired records. A session ends with its connection. No I/O.
 
 use crate::KafkaResult;
+use crate::java_worker::JavaWorker;
 use crate::lock_keeper::HeldJobs;
 use crate::worker_pace::WorkerPace;
 use flumen_engine::groups::ShareGroup;
@@ -52,6 +53,8 @@ pub(crate) struct ShareSession {
     pub(crate) lock_ms: i32,
     /// It limits the fetches from an ordered queue.
     pub(crate) pace: WorkerPace,
+    /// It has jobs only for Java's consumer in an ordered queue.
+    pub(crate) java: JavaWorker,
     /// What the lock keeper needs, while the member holds jobs of an ordered queue.
     pub(crate) held: Option<HeldJobs>,
 }
@@ -134,6 +137,7 @@ impl ShareSession {
             isolation_valid_until: Mono::default(),
             lock_ms: 0,
             pace: WorkerPace::default(),
+            java: JavaWorker::default(),
             held: None,
         }
     }

@@ -12,6 +12,8 @@ use std::time::Duration;
 const LOCK_DIVISOR: u32 = 4;
 /// It gets at most this many times the jobs from which its pace is known.
 const GROWTH: u64 = 4;
+/// A worker that has found no job for this long starts small again, because the next jobs may be of another kind.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// The measured pace of one share session.
 #[derive(Debug)]
@@ -22,11 +24,20 @@ pub(crate) struct WorkerPace {
     busy_since: Mono,
     finished: u64,
     renews: bool,
+    /// The first fetch without a job since it last got one.
+    idle_since: Option<Mono>,
 }
 
 impl Default for WorkerPace {
     fn default() -> WorkerPace {
-        WorkerPace { allowed: 1, held: 0, busy_since: Mono::default(), finished: 0, renews: false }
+        WorkerPace {
+            allowed: 1,
+            held: 0,
+            busy_since: Mono::default(),
+            finished: 0,
+            renews: false,
+            idle_since: None,
+        }
     }
 }
 
@@ -45,6 +56,13 @@ impl WorkerPace {
             (self.held, self.busy_since, self.finished) = (0, now, 0);
         }
         self.held += jobs;
+        self.idle_since = None;
+    }
+
+    pub(crate) fn record_empty_fetch(&mut self, now: Mono) {
+        if now.since(*self.idle_since.get_or_insert(now)) >= IDLE_AFTER {
+            self.allowed = 1;
+        }
     }
 
     pub(crate) fn record_finished(&mut self, jobs: u64, lock: Duration, now: Mono) {
@@ -66,11 +84,13 @@ impl WorkerPace {
     /// How long the worker may need for its jobs, if each is shorter than its lock. It may hold as many from each
     /// of `brokers` nodes.
     pub(crate) fn time_for_jobs(&self, lock: Duration, brokers: u32) -> Duration {
-        if self.renews {
-            return lock;
-        }
-        let jobs = u32::try_from(self.held + self.finished).unwrap_or(u32::MAX).saturating_mul(brokers);
+        let per_broker = if self.renews { 1 } else { self.held + self.finished };
+        let jobs = u32::try_from(per_broker).unwrap_or(u32::MAX).saturating_mul(brokers);
         lock.saturating_mul(jobs).min(TIME_FOR_JOBS_MAX).max(lock)
+    }
+
+    pub(crate) fn renews(&self) -> bool {
+        self.renews
     }
 
     /// A worker that renews its locks may run long jobs in parallel, so it gets what it requests.
@@ -103,5 +123,20 @@ mod tests {
         assert_eq!(fetches(&[1; 7]), [1, 4, 16, 64, 256, 500, 500]);
         assert_eq!(fetches(&[1000; 4]), [1, 4, 7, 7]);
         assert_eq!(fetches(&[1, 1, 20_000, 20_000]), [1, 4, 16, 1]);
+    }
+
+    #[test]
+    fn a_worker_that_has_been_idle_starts_with_one_job_again() {
+        let mut pace = WorkerPace::default();
+        pace.record_sent(200, LOCK, Mono(0));
+        pace.record_finished(200, LOCK, Mono(1));
+        pace.record_empty_fetch(Mono(2));
+        assert_eq!(pace.limit(500), 500);
+        let later = Mono(0).plus(Duration::from_secs(2));
+        pace.record_empty_fetch(later);
+        assert_eq!(pace.limit(500), 1);
+        pace.record_sent(1, LOCK, later);
+        pace.record_finished(1, LOCK, later);
+        assert_eq!(pace.limit(500), 4);
     }
 }

@@ -5,6 +5,7 @@
 mod indexed;
 mod job_states;
 mod locks;
+mod redelivery;
 
 pub use indexed::{IndexedJobs, Scan};
 pub use job_states::JobState;
@@ -137,6 +138,8 @@ enum Slot {
         deliveries: u8,
         /// Its connection has broken since the last renewal.
         is_disconnected: bool,
+        /// Until this time, the job may be running in a Java worker that renews it, or wait in its buffer.
+        busy_until: Mono,
     },
     /// This state is being committed.
     Committing(RecordState),
@@ -387,6 +390,7 @@ impl Acquisitions {
                         lock: rules.lock,
                         deliveries,
                         is_disconnected: false,
+                        busy_until: Mono(0),
                     },
                 );
                 self.next = self.next.max(end);
@@ -444,13 +448,22 @@ impl Acquisitions {
             {
                 let part = known.start.max(range.start)..known.end.min(range.end);
                 match (*slot, ack_type) {
-                    (Slot::Acquired { holder, since, lock, deliveries, .. }, AcknowledgeType::Renew)
-                        if holder.member == member =>
-                    {
+                    (
+                        Slot::Acquired { holder, since, lock, deliveries, busy_until, .. },
+                        AcknowledgeType::Renew,
+                    ) if holder.member == member => {
                         let until = now.mono.plus(lock).min(since.plus(HELD_MAX));
                         renewed.push((
                             part,
-                            Slot::Acquired { holder, since, until, lock, deliveries, is_disconnected: false },
+                            Slot::Acquired {
+                                holder,
+                                since,
+                                until,
+                                lock,
+                                deliveries,
+                                is_disconnected: false,
+                                busy_until,
+                            },
                         ));
                     }
                     (Slot::Acquired { holder, deliveries, .. }, _) if holder.member == member => {

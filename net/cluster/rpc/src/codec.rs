@@ -272,6 +272,7 @@ kinds! {
     116 DescribeDelivery;
     117 ExtendLocks;
     118 AwaitParked;
+    119 AnnounceRenewal;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

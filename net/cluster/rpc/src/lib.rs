@@ -59,7 +59,7 @@ pub use request::{
 pub use router::{CONTROLLER, Message, Router, needs_validation, shutting_down};
 pub use security::{ChangeSecurity, SecurityChanged};
 pub use share::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ExtendLocks,
-    ResetShared, ShareAcquireParams,
+    AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, CloseShareSession, CountShared,
+    ExtendLocks, ResetShared, ShareAcquireParams,
 };
 pub use watched_fetch::{PartitionRead, WatchedFetches};

@@ -19,8 +19,8 @@ use crate::queue::{
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ExtendLocks,
-    ResetShared,
+    AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, CloseShareSession, CountShared,
+    ExtendLocks, ResetShared,
 };
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
@@ -402,6 +402,7 @@ requests! {
     LeaveQueue(LeaveQueue) -> ();
     CloseShareSession(CloseShareSession) -> ();
     ExtendLocks(ExtendLocks) -> bool;
+    AnnounceRenewal(AnnounceRenewal) -> ();
     CountQueues(CountQueues) -> Vec<Result<QueueStatus>>;
     AcquireShared(AcquireShared) -> AcquireOutcome;
     AcknowledgeShared(AcknowledgeShared) -> ();

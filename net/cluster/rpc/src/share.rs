@@ -7,7 +7,7 @@ use crate::request::{CompleteFetch, Request};
 use crate::router::Router;
 use flumen_engine::PartitionName;
 use flumen_engine::metadata::MetadataView;
-use flumen_engine::shares::{Holder, Share};
+use flumen_engine::shares::{Holder, Member, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, TopicId};
@@ -65,6 +65,21 @@ pub struct ExtendLocks {
     pub by_ms: u64,
     /// No lock is extended beyond this time after its job's delivery.
     pub held_ms_max: u64,
+}
+
+/// Says that a Java worker of an ordered queue renews a job, and so cannot reach the jobs in its buffer.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct AnnounceRenewal {
+    /// The share group.
+    pub share: Box<str>,
+    /// The worker.
+    pub member: Member,
+    /// The partitions.
+    pub raft_groups: Vec<RaftGroupId>,
+    /// It applies to the jobs that the worker has got within this time.
+    pub age_ms: u32,
+    /// The worker counts as busy for this long from now.
+    pub valid_ms: u32,
 }
 
 /// Requests a share group's status in partitions; `None` where the group has not started.

@@ -84,6 +84,7 @@ dispatch! {
         LeaveQueue => leave_queue,
         CloseShareSession => close_share_session,
         ExtendLocks => extend_locks,
+        AnnounceRenewal => announce_renewal,
         AcknowledgeShared => acknowledge_shared,
         ReplicaReport => replica_report,
         ElectPreferred => elect,

@@ -12,8 +12,8 @@ use flumen_engine::{Feature, Partition};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Kind, Result};
 use flumen_rpc::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, ChangeMetadata, CloseShareSession, CountShared,
-    ExtendLocks, QueueStatus, ResetShared, single_result,
+    AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, ChangeMetadata, CloseShareSession,
+    CountShared, ExtendLocks, QueueStatus, ResetShared, single_result,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -69,8 +69,12 @@ impl<B: IoBackend> ShardService<B> {
         let (member, acknowledgements) = (acknowledge.member, acknowledge.ranges());
         let held = shares.check_acquired(&partition, &share, member, &acknowledgements);
         if !held.as_ref().is_err_and(|error| error.code == Code::InvalidRequest) {
-            for (jobs, _) in acknowledgements.iter().filter(|(_, kind)| *kind == AcknowledgeType::Renew) {
-                shares.record_renewal(&partition, &share, member, jobs, held.is_err());
+            for (jobs, kind) in &acknowledgements {
+                if held.is_err() {
+                    shares.record_refusal(&partition, &share, member, jobs);
+                } else if *kind == AcknowledgeType::Renew {
+                    shares.record_renewal(&partition, &share, member, jobs);
+                }
             }
         }
         held?;
@@ -87,6 +91,15 @@ impl<B: IoBackend> ShardService<B> {
         let by = Duration::from_millis(request.by_ms);
         let held_max = Duration::from_millis(request.held_ms_max);
         self.shard.jobs().shares.extend_locks(&partition, request.connection, by, held_max)
+    }
+
+    pub(crate) async fn announce_renewal(self: Rc<Self>, request: AnnounceRenewal) -> Result<()> {
+        let age = Duration::from_millis(request.age_ms.into());
+        let valid_for = Duration::from_millis(request.valid_ms.into());
+        for partition in request.raft_groups.iter().filter_map(|id| self.partition(*id, None).ok()) {
+            self.shard.jobs().shares.mark_busy(&partition, &request.share, request.member, age, valid_for);
+        }
+        Ok(())
     }
 
     pub(crate) async fn count_shared(

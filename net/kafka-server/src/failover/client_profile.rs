@@ -129,7 +129,7 @@ impl ClientProfile {
     }
 }
 
-fn is_java(software: &str) -> bool {
+pub(crate) fn is_java(software: &str) -> bool {
     software.starts_with("apache-kafka-java ")
 }
 

@@ -4,6 +4,7 @@
 mod added;
 mod held_jobs;
 pub(super) mod isolation;
+mod java;
 mod other_leaders;
 mod unsent;
 
@@ -83,7 +84,8 @@ async fn in_session<B: IoBackend>(
     let is_fetch = api == Api::ShareFetch;
     let rights = context.access.version();
     authorize_share_session(context, sessions, api, &request).await?;
-    let mut session = sessions.share.borrow_mut().check_out(&request, is_fetch, || backend.entropy())?;
+    let mut session =
+        sessions.share.borrow_mut().check_out(&request, is_fetch, || java::new_connection_id(context))?;
     let bytes = sessions.share.borrow().bytes() + session.bytes();
     if !sessions.share_memory.borrow_mut().resize(bytes) {
         end_share_session(context, session).await;
@@ -91,21 +93,15 @@ async fn in_session<B: IoBackend>(
         return Err(codes::SHARE_SESSION_LIMIT_REACHED);
     }
     let mut reply = acknowledge(context, api, &request, &mut session).await;
-    if !session.pace.holds_jobs() {
+    if !session.pace.holds_jobs() && !session.java.holds_jobs() {
         held_jobs::forget(context, &mut session);
     }
     if request.epoch == FINAL_EPOCH {
         close_share_session(context, session).await;
         return Ok(reply);
     }
-    if request.records_max > 0 && request.bytes_max > 0 {
-        match context.throttle_before_fetch() {
-            Some(throttle_ms) => reply.throttle_ms = throttle_ms,
-            None => acquire(connection, &request, &mut session, &mut reply).await,
-        }
-    } else if request.records_max > 0 {
-        // Nothing fits in zero bytes. The wait keeps the client from polling in a busy loop.
-        backend.sleep(wait_of(&request)).await;
+    if request.records_max > 0 {
+        fetch(connection, &request, &mut session, &mut reply).await;
     }
     reply.lock_ms = session.lock_ms;
     if context.access.version() != rights {
@@ -222,6 +218,7 @@ async fn acknowledge<B: IoBackend>(
 ) -> ShareReply {
     let mut reply = ShareReply::default();
     let mut requested = Vec::new();
+    let is_java = java::is_java_client(context);
     for (named, acknowledgements) in &request.partitions {
         let part = reply.part(*named);
         if acknowledgements.is_empty() {
@@ -232,22 +229,54 @@ async fn acknowledge<B: IoBackend>(
             (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
             (Ok((shard, raft_group)), Ok(verdicts)) => {
                 session.record_verdicts(&verdicts, context.server.backend().now());
+                let java_verdicts = if is_java { verdicts.clone() } else { Vec::new() };
                 let acknowledge =
                     Acknowledge { raft_group, member: session.holder.member, acknowledgements: verdicts };
                 let acknowledge = AcknowledgeShared { share: request.group.as_str().into(), acknowledge };
                 requested.push((
                     *named,
+                    java_verdicts,
                     context.server.backend().spawn(context.router().call(shard, acknowledge)),
                 ));
             }
         }
     }
-    for (named, acknowledged) in requested {
-        if let Err(error) = acknowledged.await {
+    for (named, java_verdicts, acknowledged) in requested {
+        let result = acknowledged.await;
+        let (lock, now) = (session.lock(), context.server.backend().now());
+        for verdict in java_verdicts {
+            if let Some(renewal) =
+                session.java.record_acknowledged(named, verdict, result.is_err(), lock, now)
+            {
+                java::announce(context, &request.group, session, renewal);
+            }
+        }
+        if let Err(error) = result {
             reply.part(named).acknowledged = refusal(Api::ShareAcknowledge, &error);
         }
     }
     reply
+}
+
+/// Acquires records, unless the member cannot get any now.
+async fn fetch<B: IoBackend>(
+    connection: &Connection<B>,
+    request: &ShareRequest,
+    session: &mut ShareSession,
+    reply: &mut ShareReply,
+) {
+    let context = &connection.context;
+    let backend = context.server.backend();
+    if request.bytes_max <= 0 {
+        // Nothing fits in zero bytes. The wait keeps the client from polling in a busy loop.
+        backend.sleep(wait_of(request)).await;
+    } else if let Some(wait) = java::wait_while_busy(context, session, wait_of(request)) {
+        backend.sleep(wait).await;
+    } else if let Some(throttle_ms) = context.throttle_before_fetch() {
+        reply.throttle_ms = throttle_ms;
+    } else {
+        acquire(connection, request, session, reply).await;
+    }
 }
 
 async fn acquire<B: IoBackend>(
@@ -311,9 +340,14 @@ async fn acquire<B: IoBackend>(
     let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
     context.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
     let has_jobs = !found.acquired.is_empty();
+    if is_ordered {
+        java::record_sent(context, session, &found.acquired, &names);
+    }
     add_to_reply(context, session, found, &names, reply);
     if is_ordered && has_jobs {
         held_jobs::keep(context, request, session);
+    } else if is_ordered {
+        session.pace.record_empty_fetch(context.server.backend().now());
     }
     // Back off here, because clients retry immediately after any error.
     if sessions.last_fetch_failed.replace(is_refused) && is_refused {

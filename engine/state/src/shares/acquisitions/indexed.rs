@@ -5,6 +5,7 @@
 //! leader has yet to read.
 
 use super::locks::{extended_for, running_below};
+use super::redelivery::is_lost;
 use super::{
     ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, InheritedLocks, PartitionBounds, Slot,
     not_acquired,
@@ -13,7 +14,7 @@ use crate::offset_gaps::OffsetGaps;
 use crate::shares::job_index::{JobIndex, Phase};
 use crate::shares::{HeldJobs, IndexAllowance, JobInfo, JobOrder, OffsetRanges, RecordState, Rules};
 use flumen_model::node::limits::SHARE_WINDOW_RECORDS;
-use flumen_model::{Offset, Result, UnixMillis};
+use flumen_model::{Mono, Offset, Result, UnixMillis};
 use rangemap::RangeMap;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -316,10 +317,16 @@ impl IndexedJobs<'_> {
 
     fn inherited_by(&self, member: Holder) -> impl Iterator<Item = Offset> {
         // One source at a time, which keeps the offsets ascending.
-        let mut inherited = self.inherited.of_earlier_session(member).peekable();
+        let is_lost = move |offset: &Offset| {
+            let slot = self.slots.get(offset);
+            slot.is_some_and(|slot| {
+                is_lost(slot, self.inherited.holder_of(*offset), member, self.bounds.now.mono)
+            })
+        };
+        let mut inherited = self.inherited.of_member(member.member).filter(is_lost).peekable();
         let extended = inherited.peek().is_none().then(|| extended_for(self.slots, self.extended, member));
         inherited
-            .chain(extended.into_iter().flatten())
+            .chain(extended.into_iter().flatten().filter(is_lost))
             .filter(|offset| *offset >= self.bounds.log_start && self.index.active().contains_key(offset))
     }
 
@@ -396,6 +403,7 @@ impl IndexedJobs<'_> {
                     lock,
                     deliveries,
                     is_disconnected: false,
+                    busy_until: Mono(0),
                 },
             );
         }

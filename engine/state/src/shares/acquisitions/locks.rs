@@ -19,7 +19,7 @@ pub const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
 const PAUSED_AFTER: Duration = Duration::from_secs(1);
 
 /// The connection of a lock that waits for its member's next fetch in any session.
-const NO_SESSION: u64 = 0;
+pub(super) const NO_SESSION: u64 = 0;
 
 /// The locks that an earlier leader has granted. Each of them is an acquired slot too.
 #[derive(Clone, Debug)]
@@ -48,6 +48,7 @@ impl InheritedLocks {
                         lock,
                         deliveries,
                         is_disconnected: false,
+                        busy_until: Mono(0),
                     },
                 );
                 holders.insert(range.clone(), holder);
@@ -93,9 +94,12 @@ impl InheritedLocks {
         }
     }
 
-    /// The jobs that a member has acquired in another session.
-    pub(super) fn of_earlier_session(&self, holder: Holder) -> impl Iterator<Item = Offset> {
-        let own = self.holders.iter().filter(move |(_, old)| old.member == holder.member && **old != holder);
+    pub(super) fn holder_of(&self, offset: Offset) -> Option<Holder> {
+        self.holders.get(&offset).copied()
+    }
+
+    pub(super) fn of_member(&self, member: Member) -> impl Iterator<Item = Offset> {
+        let own = self.holders.iter().filter(move |(_, old)| old.member == member);
         own.flat_map(|(range, _)| (range.start.0..range.end.0).map(Offset))
     }
 }
@@ -156,7 +160,8 @@ impl Acquisitions {
     }
 
     /// Extends a connection's locks for a worker that counts as alive for `by`, but no longer than `held_max`
-    /// from their delivery. Returns whether the connection holds any.
+    /// from their delivery, or from the end of the worker's renewals. Returns whether the connection holds any
+    /// that are not inherited.
     ///
     /// `by` ends a grace period after the worker's last heartbeat. While the connection is open, that heartbeat
     /// counts as a renewal instead, so a delay of the next ones does not end the locks.
@@ -164,13 +169,14 @@ impl Acquisitions {
         let mut extended = Vec::new();
         let mut owner = None;
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
-            if let Slot::Acquired { holder, since, until, lock, is_disconnected, .. } = &mut slot
+            if let Slot::Acquired { holder, since, until, lock, is_disconnected, busy_until, .. } = &mut slot
                 && holder.connection == connection
+                && !self.inherited.contains(range.start)
             {
                 owner = Some(*holder);
                 let is_renewal = !*is_disconnected && !by.is_zero();
                 let to = now.plus(if is_renewal { by + lock.saturating_sub(DISCONNECT_GRACE) } else { by });
-                *until = to.min(since.plus(held_max)).max(*until);
+                *until = to.min((*since).max(*busy_until).plus(held_max)).max(*until);
                 extended.push((range.clone(), slot));
             }
         }
@@ -191,12 +197,15 @@ impl Acquisitions {
         let pause = now.since(paused_at);
         let mut shifted = Vec::new();
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
-            if let Slot::Acquired { since, until, lock, is_disconnected, .. } = &mut slot
+            if let Slot::Acquired { since, until, lock, is_disconnected, busy_until, .. } = &mut slot
                 && *since < paused_at
             {
                 // The worker may have renewed or disconnected since the pause.
                 let latest = now.plus(if *is_disconnected { DISCONNECT_GRACE.min(*lock) } else { *lock });
                 (*since, *until) = (since.plus(pause), until.plus(pause).min(latest).max(*until));
+                if *busy_until > paused_at {
+                    *busy_until = busy_until.plus(pause);
+                }
                 shifted.push((range.clone(), slot));
             }
         }
@@ -209,7 +218,7 @@ impl Acquisitions {
     }
 
     /// Treats a Kafka worker's locks in an ordered queue as inherited, so that it gets the jobs again. Its client
-    /// forgets a job whose renewal has failed, although the job still runs.
+    /// forgets a job whose acknowledgement has failed, even one that still runs.
     pub fn offer_again(&mut self, member: Member, jobs: &Range<Offset>) {
         if !self.index.as_ref().is_some_and(|index| index.order.by_key) {
             return;
@@ -264,10 +273,11 @@ impl Acquisitions {
         self.inherited_checked_at = now;
         let mut extended = Vec::new();
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
-            if let Slot::Acquired { holder, since, until, .. } = &mut slot
+            if let Slot::Acquired { holder, since, until, busy_until, .. } = &mut slot
                 && self.inherited.contains(range.start)
             {
-                *until = now.plus(alive_for(holder.member)).min(since.plus(TIME_FOR_JOBS_MAX)).max(*until);
+                let latest = (*since).max(*busy_until).plus(TIME_FOR_JOBS_MAX);
+                *until = now.plus(alive_for(holder.member)).min(latest).max(*until);
                 extended.push((range.clone(), slot));
             }
         }

@@ -23,8 +23,8 @@ use crate::request::{
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, CloseShareSession, CountShared, ExtendLocks,
-    ResetShared,
+    AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, CloseShareSession, CountShared,
+    ExtendLocks, ResetShared,
 };
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
@@ -184,6 +184,7 @@ structs! {
     LeaveQueue { raft_group connection }
     CloseShareSession { raft_group connection }
     ExtendLocks { raft_group connection by_ms held_ms_max }
+    AnnounceRenewal { share member raft_groups age_ms valid_ms }
     DescribeDelivery { raft_group offset }
     Holder { member connection }
     QueueStatus { counts first end since }

@@ -5,6 +5,7 @@ use crate::context::RequestContext;
 use crate::lock_keeper::HeldJobs;
 use crate::share_session::ShareSession;
 use flumen_engine::groups::ShareMemberLiveness;
+use flumen_engine::shares::TIME_FOR_JOBS_MAX;
 use flumen_io::IoBackend;
 use flumen_kafka::share::ShareRequest;
 use std::collections::BTreeSet;
@@ -37,7 +38,10 @@ pub(super) fn forget<B: IoBackend>(context: &RequestContext<B>, session: &mut Sh
 /// The session's connection has ended, so its locks are about to be shortened.
 pub(super) fn keep_after_disconnect<B: IoBackend>(context: &RequestContext<B>, session: &mut ShareSession) {
     if let Some(jobs) = session.held.take() {
-        let jobs = HeldJobs { due: context.server.backend().now(), is_connected: false, ..jobs };
+        // A job whose renewal has failed still runs, and may have to wait for another before it is sent again.
+        let time_max =
+            if session.pace.renews() { jobs.time_max.max(TIME_FOR_JOBS_MAX) } else { jobs.time_max };
+        let jobs = HeldJobs { due: context.server.backend().now(), is_connected: false, time_max, ..jobs };
         context.server.lock_keeper.keep(session.holder.connection, jobs);
     }
 }

@@ -3,5 +3,6 @@
 mod acquisition;
 mod admins;
 pub(crate) mod fixture;
+mod java_workers;
 mod ordered_locks;
 mod sessions;

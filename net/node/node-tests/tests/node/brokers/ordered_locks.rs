@@ -100,3 +100,66 @@ fn a_member_whose_renewal_is_refused_for_lack_of_a_lease_gets_the_job_again() {
         assert_eq!(member.acquire(500, 100).await, [(0, 5, 5, 1)]);
     });
 }
+
+#[test]
+fn a_member_whose_accept_is_refused_for_lack_of_a_lease_gets_the_jobs_again() {
+    on_three(31, move |three| async move {
+        let mut member = busy_member(&three).await;
+        let paused = three.clone();
+        drop(three.backend.spawn(async move { paused.pause(&[1, 2, 3], 3 * SECOND).await }));
+        three.backend.sleep(SECOND).await;
+        assert_eq!(member.acknowledge(5, 20, &[ACCEPT]).await, codes::NOT_LEADER_OR_FOLLOWER);
+        three.backend.sleep(SECOND).await;
+        assert_eq!(member.acquire(500, 100).await.first().map(|jobs| (jobs.1, jobs.3)), Some((5, 1)));
+    });
+}
+
+#[test]
+fn a_member_whose_leader_is_elected_again_gets_its_jobs_again_in_the_same_session() {
+    on_three(31, move |three| async move {
+        let mut member = busy_member(&three).await;
+        let leader = three.leader(TOPIC).await;
+        let paused = three.clone();
+        drop(three.backend.spawn(async move { paused.pause(&others(leader), 6 * SECOND).await }));
+        three.backend.sleep(5 * SECOND).await;
+        assert_eq!(member.acknowledge(5, 20, &[ACCEPT]).await, codes::NOT_LEADER_OR_FOLLOWER);
+        three.backend.sleep(15 * SECOND).await;
+        assert_eq!(three.leader(TOPIC).await, leader);
+        assert_eq!(member.acquire(500, 100).await.first().map(|jobs| (jobs.1, jobs.3)), Some((5, 1)));
+    });
+}
+
+#[test]
+fn a_job_in_a_java_members_buffer_stays_locked_while_it_renews_a_job_of_another_broker() {
+    on_three(31, move |three| async move {
+        let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
+        three.make(topic(TOPIC, 2, 3, &settings)).await;
+        three.backend.sleep(5 * SECOND).await;
+        let leaders = three.metadata(1, &[TOPIC]).await.unwrap().leaders();
+        assert_ne!(leaders[0], leaders[1]);
+        let member = fixture_on(&three, 1).await.member_on(three.client(1).await, TOPIC).await;
+        let mut sessions = Vec::new();
+        for (partition, leader) in (0..).zip(&leaders) {
+            fixture_on(&three, *leader).await.produce(partition, 1).await;
+            let mut session = member.session_for(three.client(*leader).await, partition);
+            session.name_java().await;
+            assert_eq!(session.acquire(500, 100).await, [(partition, 0, 0, 1)]);
+            sessions.push(session);
+        }
+        let other = fixture_on(&three, 1).await.member_on(three.client(1).await, TOPIC).await;
+        let mut other = other.session_for(three.client(leaders[1]).await, 1);
+        let mut freed_at = None;
+        for second in 0..450 {
+            three.backend.sleep(SECOND).await;
+            assert_eq!(member.heartbeat(0).await.error_code, 0);
+            if second < 400 {
+                assert_eq!(sessions[0].acknowledge(0, 0, &[RENEW]).await, 0);
+                assert_eq!(sessions[1].acquire(500, 0).await, []);
+            }
+            if !other.acquire(1, 0).await.is_empty() {
+                freed_at = freed_at.or(Some(second));
+            }
+        }
+        assert!(freed_at.is_some_and(|second| second > 420), "{freed_at:?}");
+    });
+}

@@ -14,6 +14,7 @@ use flumen_model::{TopicId, UnixMillis};
 use flumen_node::NodeConfig;
 use flumen_wire::CreateTopicRequest;
 use std::future::Future;
+use std::ops::Range;
 use std::time::Duration;
 
 pub(crate) const TOPIC: &str = "jobs";
@@ -128,7 +129,7 @@ impl Fixture {
             group: group.to_owned(),
             id: self.backend.entropy().to_string(),
             topic: TopicId(topic.topic_id),
-            partitions: topic.partitions.len() as i32,
+            partitions: 0..topic.partitions.len() as i32,
             epoch: 0,
         }
     }
@@ -137,17 +138,31 @@ impl Fixture {
 pub(crate) struct Member {
     pub(crate) client: KafkaClient,
     group: String,
-    id: String,
+    pub(crate) id: String,
     pub(crate) topic: TopicId,
-    partitions: i32,
+    partitions: Range<i32>,
     /// The epoch of the session's next request.
     pub(crate) epoch: i32,
 }
 
 impl Member {
+    /// Makes the node take the member for Java's share consumer.
+    pub(crate) async fn name_java(&self) {
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name(text("apache-kafka-java"))
+            .with_client_software_version(text("4.3.1"));
+        let _: ApiVersionsResponse = self.client.call_version(Api::ApiVersions, 3, &request).await;
+    }
+
+    /// The same member's session for another partition, on that partition's leader.
+    pub(crate) fn session_for(&self, client: KafkaClient, partition: i32) -> Member {
+        let (group, id) = (self.group.clone(), self.id.clone());
+        Member { client, group, id, topic: self.topic, partitions: partition..partition + 1, epoch: 0 }
+    }
+
     /// The session's next request; the first one names all partitions.
     pub(crate) fn next(&mut self) -> ShareFetchRequest {
-        let all = (0..self.partitions).filter(|_| self.epoch == 0);
+        let all = self.partitions.clone().filter(|_| self.epoch == 0);
         let all = all.map(|number| FetchPartition::default().with_partition_index(number)).collect();
         self.epoch += 1;
         ShareFetchRequest::default()

@@ -1,0 +1,89 @@
+//! The steps of a share session that apply only to a [`JavaWorker`] of an ordered queue.
+//!
+//! [`JavaWorker`]: crate::java_worker::JavaWorker
+
+use crate::context::RequestContext;
+use crate::failover::is_java;
+use crate::java_worker::Renewal;
+use crate::share_session::ShareSession;
+use flumen_engine::shares::Holder;
+use flumen_io::IoBackend;
+use flumen_kafka::share::SharePartition;
+use flumen_model::RaftGroupId;
+use flumen_rpc::{AcquiredRecords, AnnounceRenewal};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub(super) fn is_java_client<B: IoBackend>(context: &RequestContext<B>) -> bool {
+    is_java(&context.software.borrow())
+}
+
+/// The connection id of a new session. Java's consumer can acknowledge a job in a later session with the same
+/// broker, so its ids name the broker.
+pub(super) fn new_connection_id<B: IoBackend>(context: &RequestContext<B>) -> u64 {
+    let random = context.server.backend().entropy();
+    if is_java_client(context) { Holder::connection_on(context.shard().node(), random) } else { random }
+}
+
+/// Notes the jobs of a fetch's response.
+pub(super) fn record_sent<B: IoBackend>(
+    context: &RequestContext<B>,
+    session: &mut ShareSession,
+    sent: &[AcquiredRecords],
+    partitions: &BTreeMap<RaftGroupId, SharePartition>,
+) {
+    if !is_java_client(context) {
+        return;
+    }
+    let now = context.server.backend().now();
+    for records in sent {
+        for jobs in &records.acquired {
+            session.java.record_sent(partitions[&records.raft_group], jobs.first..jobs.end, now);
+        }
+    }
+}
+
+/// The wait of a fetch that gets no jobs because its session still holds some; `None` for any other fetch.
+pub(super) fn wait_while_busy<B: IoBackend>(
+    context: &RequestContext<B>,
+    session: &mut ShareSession,
+    wait: Duration,
+) -> Option<Duration> {
+    if !session.java.holds_jobs() {
+        return None;
+    }
+    if !context.server.lock_keeper.keeps(session.holder.connection) {
+        session.java.forget_jobs();
+        return None;
+    }
+    // The client sends no acknowledgement while its fetch waits, so the wait is short after a short job.
+    Some(wait.min(session.java.held_for(context.server.backend().now())))
+}
+
+/// Tells the leaders of all the queue's partitions, in the background.
+pub(super) fn announce<B: IoBackend>(
+    context: &RequestContext<B>,
+    queue: &str,
+    session: &ShareSession,
+    renewal: Renewal,
+) {
+    let view = context.view();
+    let Some(topic) = view.topic(queue).filter(|topic| topic.settings.orders_by_key()) else { return };
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+    for partition in topic.partitions.iter() {
+        if let Some(leader) = context.router().leader_of(&view, partition.raft_group) {
+            by_leader.entry(leader).or_default().push(partition.raft_group);
+        }
+    }
+    for ((node, shard), raft_groups) in by_leader {
+        let request = AnnounceRenewal {
+            share: queue.into(),
+            member: session.holder.member,
+            raft_groups,
+            age_ms: u32::try_from(renewal.age.as_millis()).unwrap_or(u32::MAX),
+            valid_ms: u32::try_from(renewal.valid_for.as_millis()).unwrap_or(u32::MAX),
+        };
+        // After a failure, the next renewal repeats the request.
+        drop(context.server.backend().spawn(context.router().call_node(node, shard, request)));
+    }
+}

@@ -1,0 +1,97 @@
+//! Tests of Java's share consumer in an ordered queue. While its application renews a job, the client keeps
+//! fetching, but leaves all that it gets in a buffer until that job has ended.
+
+use crate::common::kafka::KafkaClient;
+use crate::share_groups::fixture::*;
+use flumen_io::mem::MemWorld;
+
+/// A member that holds job 0 with a lock of 10 s, and its heartbeat epoch.
+async fn busy_member(fixture: &Fixture) -> (Member, i32) {
+    fixture.create(1, &[QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")]).await;
+    fixture.produce(0, 1).await;
+    let mut member = fixture.member(TOPIC).await;
+    member.name_java().await;
+    let epoch = member.heartbeat(0).await.member_epoch;
+    assert_eq!(member.acquire(500, 100).await, [(0, 0, 0, 1)]);
+    (member, epoch)
+}
+
+async fn reconnect(fixture: &Fixture, member: &mut Member) {
+    member.client = KafkaClient::connect(&fixture.backend).await;
+    member.epoch = 0;
+    member.name_java().await;
+}
+
+/// Sends a heartbeat and a fetch each second, until it gets a job.
+async fn poll(fixture: &Fixture, member: &mut Member, epoch: i32, seconds: u32) -> Vec<(i32, i64, i64, i16)> {
+    for _ in 0..seconds {
+        fixture.sleep_ms(1000).await;
+        assert_eq!(member.heartbeat(epoch).await.error_code, 0);
+        // The node would close the idle connection.
+        fixture.admin.topic(TOPIC).await;
+        let acquired = member.acquire(500, 0).await;
+        if !acquired.is_empty() {
+            return acquired;
+        }
+    }
+    Vec::new()
+}
+
+#[test]
+fn a_member_that_holds_a_job_leaves_the_next_ones_to_other_members() {
+    on_a_node(|fixture| async move {
+        let (mut member, epoch) = busy_member(&fixture).await;
+        assert_eq!(member.acknowledge(0, 0, &[RENEW]).await, 0);
+        fixture.produce(0, 2).await;
+        assert_eq!(poll(&fixture, &mut member, epoch, 3).await, []);
+        assert_eq!(fixture.member(TOPIC).await.acquire(1, 0).await, [(0, 1, 1, 1)]);
+        assert_eq!(member.acknowledge(0, 0, &[ACCEPT]).await, 0);
+        assert_eq!(member.acquire(500, 0).await, [(0, 2, 2, 1)]);
+    });
+}
+
+#[test]
+fn a_member_that_has_lost_its_lock_gets_jobs_again() {
+    on_a_node(|fixture| async move {
+        let (mut member, epoch) = busy_member(&fixture).await;
+        assert_eq!(poll(&fixture, &mut member, epoch, 13).await, [(0, 0, 0, 2)]);
+    });
+}
+
+#[test]
+fn a_member_that_renews_through_a_reconnect_gets_no_second_copy_until_its_renewals_stop() {
+    on_a_node(|fixture| async move {
+        let (mut member, epoch) = busy_member(&fixture).await;
+        assert_eq!(member.acknowledge(0, 0, &[RENEW]).await, 0);
+        reconnect(&fixture, &mut member).await;
+        for _ in 0..5 {
+            assert_eq!(poll(&fixture, &mut member, epoch, 9).await, []);
+            assert_eq!(member.acknowledge(0, 0, &[RENEW]).await, 0);
+        }
+        assert_eq!(poll(&fixture, &mut member, epoch, 13).await, [(0, 0, 0, 1)]);
+    });
+}
+
+#[test]
+fn a_member_that_does_not_renew_gets_its_job_again_right_after_a_reconnect() {
+    on_a_node(|fixture| async move {
+        let (mut member, epoch) = busy_member(&fixture).await;
+        reconnect(&fixture, &mut member).await;
+        assert_eq!(poll(&fixture, &mut member, epoch, 1).await, [(0, 0, 0, 1)]);
+    });
+}
+
+#[test]
+fn a_member_has_one_lock_time_to_renew_after_a_restart_of_its_broker() {
+    let world = MemWorld::new();
+    let (sender, receiver) = std::sync::mpsc::channel();
+    in_world(&world, |fixture| async move { sender.send(busy_member(&fixture).await.0.id).unwrap() });
+    in_world(&world, move |fixture| async move {
+        let mut member = fixture.member(TOPIC).await;
+        member.id = receiver.recv().unwrap();
+        member.name_java().await;
+        let epoch = member.heartbeat(0).await.member_epoch;
+        assert_eq!(poll(&fixture, &mut member, epoch, 9).await, []);
+        assert_eq!(poll(&fixture, &mut member, epoch, 8).await, [(0, 0, 0, 1)]);
+    });
+}
