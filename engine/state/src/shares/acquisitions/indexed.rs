@@ -5,7 +5,7 @@
 //! leader has yet to read.
 
 use super::locks::{extended_for, running_below};
-use super::redelivery::is_lost;
+use super::redelivery::may_send_again;
 use super::{
     ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, InheritedLocks, PartitionBounds, Slot,
     not_acquired,
@@ -316,17 +316,17 @@ impl IndexedJobs<'_> {
     }
 
     fn inherited_by(&self, member: Holder) -> impl Iterator<Item = Offset> {
-        // One source at a time, which keeps the offsets ascending.
-        let is_lost = move |offset: &Offset| {
+        let is_due = move |offset: &Offset| {
             let slot = self.slots.get(offset);
             slot.is_some_and(|slot| {
-                is_lost(slot, self.inherited.holder_of(*offset), member, self.bounds.now.mono)
+                may_send_again(slot, self.inherited.holder_of(*offset), member, self.bounds.now.mono)
             })
         };
-        let mut inherited = self.inherited.of_member(member.member).filter(is_lost).peekable();
+        // One source at a time, which keeps the offsets ascending.
+        let mut inherited = self.inherited.of_member(member.member).filter(is_due).peekable();
         let extended = inherited.peek().is_none().then(|| extended_for(self.slots, self.extended, member));
         inherited
-            .chain(extended.into_iter().flatten().filter(is_lost))
+            .chain(extended.into_iter().flatten().filter(is_due))
             .filter(|offset| *offset >= self.bounds.log_start && self.index.active().contains_key(offset))
     }
 

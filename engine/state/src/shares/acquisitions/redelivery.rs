@@ -22,7 +22,12 @@ impl Holder {
 
 /// Whether a worker that fetches in `session` can no longer acknowledge a job of an earlier session or leader.
 /// `inherited_from` is the holder of an inherited lock.
-pub(super) fn is_lost(slot: &Slot, inherited_from: Option<Holder>, session: Holder, now: Mono) -> bool {
+pub(super) fn may_send_again(
+    slot: &Slot,
+    inherited_from: Option<Holder>,
+    session: Holder,
+    now: Mono,
+) -> bool {
     let Slot::Acquired { since, lock, busy_until, .. } = *slot else { return false };
     match inherited_from {
         Some(earlier) if earlier.connection == NO_SESSION => true,
