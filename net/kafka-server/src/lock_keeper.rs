@@ -19,6 +19,9 @@ const TICK: Duration = Duration::from_millis(250);
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The extension while the coordinator does not respond.
 const WITHOUT_COORDINATOR: Duration = Duration::from_secs(5);
+/// A session is forgotten after this many failed extensions in a row. A leader without a lease refuses them, and
+/// by then has either got it back or stepped down. The next leader inherits the locks.
+const FAILURES_MAX: u8 = 5;
 
 /// The unfinished jobs of one share session.
 #[derive(Clone, Debug)]
@@ -30,6 +33,8 @@ pub(crate) struct HeldJobs {
     /// When the locks need their next extension.
     pub(crate) due: Mono,
     pub(crate) is_connected: bool,
+    /// The failed extensions since the last one that has succeeded.
+    pub(crate) failures: u8,
 }
 
 /// The sessions of one core that hold jobs of an ordered queue, by connection id.
@@ -85,7 +90,7 @@ impl<B: IoBackend> LockKeeper<B> {
 
     async fn extend(self: Rc<Self>, connection: u64, jobs: HeldJobs) {
         let by = self.extension_for(&jobs).await;
-        let mut holds_locks = false;
+        let (mut holds_locks, mut has_failed) = (false, false);
         for &(shard, raft_group) in &jobs.partitions {
             let request = ExtendLocks {
                 raft_group,
@@ -93,13 +98,16 @@ impl<B: IoBackend> LockKeeper<B> {
                 by_ms: by.as_millis() as u64,
                 held_ms_max: jobs.time_max.as_millis() as u64,
             };
-            // After an error the partition has another leader, which has started the lock time again.
-            holds_locks |= self.router.call(shard, request).await.unwrap_or(false);
+            let result = self.router.call(shard, request).await;
+            holds_locks |= result == Ok(true);
+            has_failed |= result.is_err();
         }
+        let mut sessions = self.sessions.borrow_mut();
         // The session may have got new jobs during the requests.
-        let is_unchanged = self.sessions.borrow().get(&connection).is_some_and(|kept| kept.due == jobs.due);
-        if !holds_locks && is_unchanged {
-            self.forget(connection);
+        let Some(kept) = sessions.get_mut(&connection).filter(|kept| kept.due == jobs.due) else { return };
+        kept.failures = if has_failed && !holds_locks { kept.failures + 1 } else { 0 };
+        if !holds_locks && (!has_failed || kept.failures >= FAILURES_MAX) {
+            sessions.remove(&connection);
         }
     }
 

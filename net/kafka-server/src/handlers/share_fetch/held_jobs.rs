@@ -23,6 +23,7 @@ pub(super) fn keep<B: IoBackend>(
         time_max: session.pace.time_for_jobs(lock, brokers_in_parallel(context, &request.group)),
         due: context.server.backend().now().plus(lock / 2),
         is_connected: true,
+        failures: 0,
     };
     session.held = Some(jobs.clone());
     context.server.lock_keeper.keep(session.holder.connection, jobs);

@@ -88,13 +88,36 @@ fn the_time_for_which_the_leader_is_paused_does_not_count_against_a_lock() {
     }
 }
 
+/// Pauses all nodes for 3 s, so that the next request finds a leader without a lease.
+async fn lose_lease(three: &Rc<Three>) {
+    let paused = three.clone();
+    drop(three.backend.spawn(async move { paused.pause(&[1, 2, 3], 3 * SECOND).await }));
+    three.backend.sleep(SECOND).await;
+}
+
+#[test]
+fn a_member_that_sends_heartbeats_keeps_its_jobs_after_the_leader_has_lacked_a_lease() {
+    for (tenths, delay) in (4..=16).step_by(3).flat_map(|tenths| (0..4).map(move |delay| (tenths, delay))) {
+        on_three(31, move |three| async move {
+            let member = busy_member(&three).await;
+            for second in 0..60 {
+                if second == 7 {
+                    three.backend.sleep(SECOND / 4 * delay).await;
+                    three.pause(&others(three.leader(TOPIC).await), SECOND / 10 * tenths).await;
+                }
+                three.backend.sleep(SECOND).await;
+                member.heartbeat(0).await;
+            }
+            assert!(!has_free_job(&three, 1).await, "{tenths} {delay}");
+        });
+    }
+}
+
 #[test]
 fn a_member_whose_renewal_is_refused_for_lack_of_a_lease_gets_the_job_again() {
     on_three(31, move |three| async move {
         let mut member = busy_member(&three).await;
-        let paused = three.clone();
-        drop(three.backend.spawn(async move { paused.pause(&[1, 2, 3], 3 * SECOND).await }));
-        three.backend.sleep(SECOND).await;
+        lose_lease(&three).await;
         assert_eq!(member.acknowledge(5, 5, &[RENEW]).await, codes::NOT_LEADER_OR_FOLLOWER);
         three.backend.sleep(SECOND).await;
         assert_eq!(member.acquire(500, 100).await, [(0, 5, 5, 1)]);
@@ -105,9 +128,7 @@ fn a_member_whose_renewal_is_refused_for_lack_of_a_lease_gets_the_job_again() {
 fn a_member_whose_accept_is_refused_for_lack_of_a_lease_gets_the_jobs_again() {
     on_three(31, move |three| async move {
         let mut member = busy_member(&three).await;
-        let paused = three.clone();
-        drop(three.backend.spawn(async move { paused.pause(&[1, 2, 3], 3 * SECOND).await }));
-        three.backend.sleep(SECOND).await;
+        lose_lease(&three).await;
         assert_eq!(member.acknowledge(5, 20, &[ACCEPT]).await, codes::NOT_LEADER_OR_FOLLOWER);
         three.backend.sleep(SECOND).await;
         assert_eq!(member.acquire(500, 100).await.first().map(|jobs| (jobs.1, jobs.3)), Some((5, 1)));
