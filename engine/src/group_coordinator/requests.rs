@@ -91,7 +91,7 @@ impl<B: IoBackend> GroupCoordinator<B> {
                 Response::DescribeShareGroups(groups.collect())
             }
             Request::ShareMemberLiveness(request) => {
-                Response::ShareMemberLiveness(self.share_member_alive_ms(&request, now.mono))
+                Response::ShareMemberLiveness(self.share_member_status(&request, now.mono))
             }
             Request::ListLiveShareMembers(request) => {
                 Response::ListLiveShareMembers(self.live_share_members(&request.group, now.mono))

@@ -4,7 +4,8 @@
 use super::{GroupCoordinator, events};
 use crate::groups::{
     AlterGroupSettings, AlterShareGroup, AnyGroupRequest, HeartbeatResponse, Settings, ShareChange,
-    ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMembers, check_named,
+    ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMemberStatus, ShareMembers,
+    check_named,
 };
 use crate::offsets::{Command, Generation, Offsets, SetGeneration, Subscription, SubscriptionName};
 use flumen_io::local::Notify;
@@ -169,14 +170,20 @@ impl<B: IoBackend> GroupCoordinator<B> {
         Ok(())
     }
 
-    pub(super) fn share_member_alive_ms(&self, request: &ShareMemberLiveness, now: Mono) -> u64 {
-        self.shares.members.borrow().alive_ms(request, now).max(self.time_to_rejoin_ms(&request.group, now))
+    pub(super) fn share_member_status(&self, request: &ShareMemberLiveness, now: Mono) -> ShareMemberStatus {
+        let mut status = self.shares.members.borrow_mut().status(request, &self.shard().view(), now);
+        status.alive_ms = self.time_to_rejoin_ms(&request.group, now).max(status.alive_ms);
+        status
     }
 
-    pub(super) fn live_share_members(&self, group: &str, now: Mono) -> (Vec<(String, u64)>, u64) {
+    pub(super) fn live_share_members(
+        &self,
+        group: &str,
+        now: Mono,
+    ) -> (Vec<(String, ShareMemberStatus)>, u64) {
         let rejoin_ms = self.time_to_rejoin_ms(group, now);
-        let mut members = self.shares.members.borrow().list_live(group, now);
-        members.iter_mut().for_each(|(_, alive_ms)| *alive_ms = rejoin_ms.max(*alive_ms));
+        let mut members = self.shares.members.borrow().list_live(group, &self.shard().view(), now);
+        members.iter_mut().for_each(|(_, status)| status.alive_ms = rejoin_ms.max(status.alive_ms));
         (members, rejoin_ms)
     }
 

@@ -2,7 +2,7 @@
 
 use super::SharePartitions;
 use crate::partition::{Partition, offer_jobs_again};
-use crate::shares::Member;
+use crate::shares::{Liveness, Member};
 use flumen_io::IoBackend;
 use flumen_model::Offset;
 use std::collections::BTreeMap;
@@ -90,12 +90,12 @@ impl<B: IoBackend> SharePartitions<B> {
         &self,
         partition: &Partition<B>,
         share: &str,
-        alive_for: impl Fn(Member) -> Duration,
+        liveness: impl Fn(Member) -> Liveness,
     ) {
         let now = self.delivery_time();
         // After an error the partition has another leader, which inherits the locks in turn.
         let _ = partition.with_acquisitions(share, now, |acquisitions, _, _| {
-            acquisitions.extend_inherited_locks(alive_for, now.mono)
+            acquisitions.extend_inherited_locks(liveness, now.mono)
         });
     }
 }

@@ -19,6 +19,8 @@ pub struct QueueRisks {
     pub awaiting_deleted: Vec<u32>,
     /// The partitions of an ordered queue whose locks keep expiring.
     pub expiring_locks: Vec<u32>,
+    /// The partitions in which a Kafka worker has held the jobs of one fetch for over five minutes.
+    pub long_fetches: Vec<u32>,
     /// Hashes of recent keys, each with its partition.
     pub keys: Vec<(u32, u32)>,
 }
@@ -38,6 +40,10 @@ impl QueueRisks {
             {
                 risks.expiring_locks.push(partition.number().0);
             }
+            let now = shares.delivery_time();
+            let has_long_fetch = partition
+                .with_acquisitions(owner, now, |acquisitions, _, _| acquisitions.has_long_fetch(now.mono));
+            risks.long_fetches.extend((has_long_fetch == Ok(Some(true))).then_some(partition.number().0));
             if shares.with_index(&partition, owner, |jobs| jobs.has_unknown_key()) == Ok(Some(true)) {
                 risks.awaiting_deleted.push(partition.number().0);
             }

@@ -38,5 +38,6 @@ pub use requests::{
 };
 pub use share_group::{
     AlterShareGroup, DescribeShareGroups, ListLiveShareMembers, SHARE, SHARE_SETTINGS, ShareChange,
-    ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMembers, ShareSetting,
+    ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMemberState,
+    ShareMemberStatus, ShareMembers, ShareSetting,
 };

@@ -21,6 +21,7 @@ use flumen_io::{IoBackend, Mono};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The state that a Kafka connection carries from core to core.
 pub struct ClientState {
@@ -92,6 +93,9 @@ impl<B: IoBackend> Connection<B> {
         let mut share_session_memory = server.session_reservation();
         // If this core has no memory for the share sessions, their next requests end them.
         share_session_memory.resize(share_sessions.bytes());
+        for (connection, jobs) in share_sessions.held_jobs() {
+            server.lock_keeper.keep(connection, jobs.clone(), Duration::ZERO);
+        }
         Connection {
             unsent: RefCell::new(server.budgets().unsent.empty_reservation()),
             writing_bytes: Cell::new(0),
@@ -134,6 +138,9 @@ impl<B: IoBackend> Connection<B> {
 
     /// Takes the state that migrates to another core.
     pub(crate) fn take_client_state(&self) -> ClientState {
+        for (connection, _) in self.sessions.share.borrow().held_jobs() {
+            self.context.server.lock_keeper.forget(connection);
+        }
         ClientState {
             setup: self.context.setup.clone(),
             security_session: self.context.access.take_session(),

@@ -15,6 +15,7 @@ mod fetch_session;
 mod fetch_size;
 mod framing;
 mod handlers;
+mod held_jobs;
 mod isolation;
 mod java_worker;
 mod leader_hints;

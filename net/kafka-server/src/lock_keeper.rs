@@ -2,15 +2,16 @@
 //!
 //! Such a worker runs a fetch's jobs one after another, and most cannot renew. It also keeps running them after
 //! its connection has broken. If their locks ended, their keys would continue elsewhere while the jobs still wait
-//! inside the worker. So the node extends the locks for as long as the worker's heartbeats reach the coordinator.
+//! inside the worker. So the node extends the locks for as long as the worker shows that it is alive.
 
-use flumen_engine::groups::ShareMemberLiveness;
+use crate::held_jobs::{HeldJobs, Link};
+use flumen_engine::groups::ShareMemberStatus;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
-use flumen_model::{Code, RaftGroupId, ShardId};
+use flumen_model::{Code, Result};
 use flumen_rpc::{ExtendLocks, Router};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,29 +20,27 @@ const TICK: Duration = Duration::from_millis(250);
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The extension while the coordinator does not respond.
 const WITHOUT_COORDINATOR: Duration = Duration::from_secs(5);
+/// The latest time for the first extension. The coordinator remembers for only a minute that a member has left.
+const FIRST_EXTENSION_WITHIN: Duration = Duration::from_secs(15);
 /// A session is forgotten after this many failed extensions in a row. A leader without a lease refuses them, and
 /// by then has either got it back or stepped down. The next leader inherits the locks.
 const FAILURES_MAX: u8 = 5;
 
-/// The unfinished jobs of one share session.
-#[derive(Clone, Debug)]
-pub(crate) struct HeldJobs {
-    pub(crate) member: ShareMemberLiveness,
-    pub(crate) partitions: BTreeSet<(ShardId, RaftGroupId)>,
-    /// The longest time from a job's delivery to the end of its lock.
-    pub(crate) time_max: Duration,
+/// A session whose locks are kept.
+struct Kept {
+    jobs: HeldJobs,
     /// When the locks need their next extension.
-    pub(crate) due: Mono,
-    pub(crate) is_connected: bool,
+    due: Mono,
     /// The failed extensions since the last one that has succeeded.
-    pub(crate) failures: u8,
+    failures: u8,
+    is_logged: bool,
 }
 
 /// The sessions of one core that hold jobs of an ordered queue, by connection id.
 pub(crate) struct LockKeeper<B: IoBackend> {
     backend: B,
     router: Rc<Router<B>>,
-    sessions: RefCell<BTreeMap<u64, HeldJobs>>,
+    sessions: RefCell<BTreeMap<u64, Kept>>,
     is_running: Cell<bool>,
 }
 
@@ -50,9 +49,10 @@ impl<B: IoBackend> LockKeeper<B> {
         Rc::new(LockKeeper { backend, router, sessions: RefCell::default(), is_running: Cell::new(false) })
     }
 
-    /// Keeps a session's locks until they have ended, or until [`Self::forget`].
-    pub(crate) fn keep(self: &Rc<Self>, connection: u64, jobs: HeldJobs) {
-        self.sessions.borrow_mut().insert(connection, jobs);
+    /// Keeps a session's locks until they have ended, or until [`Self::forget`]. They need no extension for `safe_for`.
+    pub(crate) fn keep(self: &Rc<Self>, connection: u64, jobs: HeldJobs, safe_for: Duration) {
+        let due = self.backend.now().plus(safe_for.min(FIRST_EXTENSION_WITHIN));
+        self.sessions.borrow_mut().insert(connection, Kept { jobs, due, failures: 0, is_logged: false });
         if !self.is_running.replace(true) {
             drop(self.backend.spawn(self.clone().run()));
         }
@@ -63,62 +63,99 @@ impl<B: IoBackend> LockKeeper<B> {
         self.sessions.borrow().contains_key(&connection)
     }
 
-    pub(crate) fn forget(&self, connection: u64) {
-        self.sessions.borrow_mut().remove(&connection);
+    pub(crate) fn record_poll(&self, connection: u64) {
+        if let Some(kept) = self.sessions.borrow_mut().get_mut(&connection) {
+            kept.jobs.record_poll();
+        }
+    }
+
+    /// Returns the session's jobs, with all that is known of their worker.
+    pub(crate) fn forget(&self, connection: u64) -> Option<HeldJobs> {
+        self.sessions.borrow_mut().remove(&connection).map(|kept| kept.jobs)
     }
 
     /// Runs only while there are sessions, so that an idle core has no timer.
     async fn run(self: Rc<Self>) {
         while !self.sessions.borrow().is_empty() {
             self.backend.sleep(TICK).await;
-            for (connection, jobs) in self.take_due() {
-                drop(self.backend.spawn(self.clone().extend(connection, jobs)));
+            let now = self.backend.now();
+            for (connection, kept) in
+                self.sessions.borrow_mut().iter_mut().filter(|(_, kept)| kept.due <= now)
+            {
+                kept.due = now.plus(INTERVAL);
+                drop(self.backend.spawn(self.clone().extend(*connection, kept.due)));
             }
         }
         self.is_running.set(false);
     }
 
-    fn take_due(&self) -> Vec<(u64, HeldJobs)> {
-        let now = self.backend.now();
-        let mut due = Vec::new();
-        for (connection, jobs) in self.sessions.borrow_mut().iter_mut().filter(|(_, jobs)| jobs.due <= now) {
-            jobs.due = now.plus(INTERVAL);
-            due.push((*connection, jobs.clone()));
-        }
-        due
+    /// Accesses a session, unless it has got new jobs or a later extension since the one that set `due`.
+    fn with_session<T>(&self, connection: u64, due: Mono, access: impl FnOnce(&mut Kept) -> T) -> Option<T> {
+        self.sessions.borrow_mut().get_mut(&connection).filter(|kept| kept.due == due).map(access)
     }
 
-    async fn extend(self: Rc<Self>, connection: u64, jobs: HeldJobs) {
-        let by = self.extension_for(&jobs).await;
+    async fn extend(self: Rc<Self>, connection: u64, due: Mono) {
+        let now = self.backend.now();
+        let Some(request) = self.with_session(connection, due, |kept| kept.jobs.liveness_request(now)) else {
+            return;
+        };
+        let request = self.backend.spawn(self.router.call_coordinator(request));
+        let status = timeout(&self.backend, INTERVAL, request).await.ok();
+
+        // A slow coordinator delays every extension beyond the next `due`, so this one continues anyway.
+        let (by, jobs) = match self.sessions.borrow_mut().get_mut(&connection) {
+            Some(kept) => (self.extension_for(&mut kept.jobs, status), kept.jobs.clone()),
+            None => return,
+        };
         let (mut holds_locks, mut has_failed) = (false, false);
         for &(shard, raft_group) in &jobs.partitions {
             let request = ExtendLocks {
                 raft_group,
                 connection,
                 by_ms: by.as_millis() as u64,
-                held_ms_max: jobs.time_max.as_millis() as u64,
+                held_ms_max: jobs.held_max(raft_group).as_millis() as u64,
             };
             let result = self.router.call(shard, request).await;
             holds_locks |= result == Ok(true);
             has_failed |= result.is_err();
         }
-        let mut sessions = self.sessions.borrow_mut();
-        // The session may have got new jobs during the requests.
-        let Some(kept) = sessions.get_mut(&connection).filter(|kept| kept.due == jobs.due) else { return };
-        kept.failures = if has_failed && !holds_locks { kept.failures + 1 } else { 0 };
-        if !holds_locks && (!has_failed || kept.failures >= FAILURES_MAX) {
-            sessions.remove(&connection);
+        let has_ended = self.with_session(connection, due, |kept| {
+            if holds_locks {
+                kept.log_if_long(now);
+            }
+            kept.failures = if has_failed && !holds_locks { kept.failures + 1 } else { 0 };
+            !holds_locks && (!has_failed || kept.failures >= FAILURES_MAX)
+        });
+        if has_ended == Some(true) {
+            self.forget(connection);
         }
     }
 
     /// How long the worker counts as alive from now.
-    async fn extension_for(&self, jobs: &HeldJobs) -> Duration {
-        let request = self.backend.spawn(self.router.call_coordinator(jobs.member.clone()));
-        match timeout(&self.backend, INTERVAL, request).await {
-            Ok(Ok(alive_ms)) => Duration::from_millis(alive_ms),
+    fn extension_for(&self, jobs: &mut HeldJobs, status: Option<Result<ShareMemberStatus>>) -> Duration {
+        match status {
+            Some(Ok(status)) => jobs.record_status(status, self.backend.now()),
             // A coordinator of an earlier release never responds, so a dead worker would keep its locks.
-            Ok(Err(error)) if error.code == Code::Unsupported && !jobs.is_connected => Duration::ZERO,
+            Some(Err(error)) if error.code == Code::Unsupported && jobs.link == Link::Broken => {
+                Duration::ZERO
+            }
             _ => WITHOUT_COORDINATOR,
+        }
+    }
+}
+
+impl Kept {
+    fn log_if_long(&mut self, now: Mono) {
+        let HeldJobs { group, member, peer, .. } = &self.jobs;
+        if !self.is_logged && self.jobs.is_overdue(now) {
+            self.is_logged = true;
+            tracing::warn!(
+                queue = ?group,
+                ?member,
+                %peer,
+                "a Kafka worker has held the jobs of one fetch for over five minutes, and their keys wait; restart it \
+                 if it hangs, or lower its max.poll.records"
+            );
         }
     }
 }

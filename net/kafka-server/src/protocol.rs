@@ -159,8 +159,9 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     async fn on_reader_stopped(self: &Rc<Self>) {
         self.pending_read.take();
+        let idle_for = self.backend().now().since(self.transport.last_active());
         for session in self.sessions.share.take().into_all() {
-            end_share_session(&self.context, session).await;
+            end_share_session(&self.context, session, idle_for).await;
         }
     }
 
@@ -185,8 +186,10 @@ impl<B: IoBackend> Protocol for Connection<B> {
         }
     }
 
+    /// A worker that runs a long fetch of an ordered queue needs the connection to keep its locks.
     fn is_client_waiting(&self) -> bool {
-        self.is_handling.get()
+        let keeper = &self.context.server.lock_keeper;
+        self.is_handling.get() || self.sessions.share.borrow().held_jobs().any(|(id, _)| keeper.keeps(id))
     }
 
     /// A large request must arrive within the write stall limit, and must not pause while others wait for its

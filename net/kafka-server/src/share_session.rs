@@ -2,8 +2,8 @@
 //! acquired records. A session ends with its connection. No I/O.
 
 use crate::KafkaResult;
+use crate::held_jobs::HeldJobs;
 use crate::java_worker::JavaWorker;
-use crate::lock_keeper::HeldJobs;
 use crate::worker_pace::WorkerPace;
 use flumen_engine::groups::ShareGroup;
 use flumen_engine::shares::{AcknowledgeType, Holder, Member};
@@ -115,6 +115,11 @@ impl ShareSessions {
     /// The memory of the sessions that are not checked out.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The connection id and the jobs of each session that holds some of an ordered queue.
+    pub(crate) fn held_jobs(&self) -> impl Iterator<Item = (u64, &HeldJobs)> {
+        self.all.values().filter_map(|session| Some((session.holder.connection, session.held.as_ref()?)))
     }
 
     pub(crate) fn into_all(self) -> impl Iterator<Item = ShareSession> {

@@ -4,7 +4,6 @@
 //! while it waits in the worker runs again elsewhere, and then out of order. So a worker gets only as many jobs
 //! as it has shown that it finishes well within their lock.
 
-use flumen_engine::shares::TIME_FOR_JOBS_MAX;
 use flumen_io::Mono;
 use std::time::Duration;
 
@@ -84,9 +83,9 @@ impl WorkerPace {
     /// How long the worker may need for its jobs, if each is shorter than its lock. It may hold as many from each
     /// of `brokers` nodes.
     pub(crate) fn time_for_jobs(&self, lock: Duration, brokers: u32) -> Duration {
-        let per_broker = if self.renews { 1 } else { self.held + self.finished };
+        let per_broker = self.held + self.finished;
         let jobs = u32::try_from(per_broker).unwrap_or(u32::MAX).saturating_mul(brokers);
-        lock.saturating_mul(jobs).min(TIME_FOR_JOBS_MAX).max(lock)
+        lock.saturating_mul(jobs).max(lock)
     }
 
     pub(crate) fn renews(&self) -> bool {

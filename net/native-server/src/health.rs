@@ -92,15 +92,16 @@ fn queue_risks<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
     let all = queues.map(|queue| (queue.name.as_str(), QueueRisks::of(&shard.jobs().shares, queue)));
     all.filter(|(_, risks)| *risks != QueueRisks::default())
         .take(TOPICS_NAMED_MAX)
-        .map(|(name, QueueRisks { other_groups, stalled, full, awaiting_deleted, expiring_locks, keys })| {
-            let other_groups = Vec::from_iter(other_groups.into_iter().take(PARTITIONS_NAMED_MAX));
+        .map(|(name, risks)| {
+            let other_groups = Vec::from_iter(risks.other_groups.into_iter().take(PARTITIONS_NAMED_MAX));
             let risks = json!({
                 "other_groups": other_groups,
-                "stalled": stalled,
-                "full": full,
-                "awaiting_deleted": awaiting_deleted,
-                "expiring_locks": expiring_locks,
-                "keys": keys,
+                "stalled": risks.stalled,
+                "full": risks.full,
+                "awaiting_deleted": risks.awaiting_deleted,
+                "expiring_locks": risks.expiring_locks,
+                "long_fetches": risks.long_fetches,
+                "keys": risks.keys,
             });
             (name, risks)
         })

@@ -6,7 +6,7 @@ use super::consumer::Assigned;
 use super::consumer_settings::ConsumerSettings;
 use super::share_group::{
     AlterShareGroup, DescribeShareGroups, ListLiveShareMembers, ShareGroup, ShareGroupDescription,
-    ShareHeartbeat, ShareMemberLiveness,
+    ShareHeartbeat, ShareMemberLiveness, ShareMemberStatus,
 };
 use crate::offsets::{Entry, OffsetAndMetadata, Protocol};
 use bytes::Bytes;
@@ -519,8 +519,8 @@ requests! {
     ShareHeartbeat -> HeartbeatResponse;
     DescribeShareGroups -> Vec<Result<ShareGroupDescription>>;
     AlterShareGroup -> ShareGroup;
-    ShareMemberLiveness -> u64;
-    ListLiveShareMembers -> (Vec<(String, u64)>, u64);
+    ShareMemberLiveness -> ShareMemberStatus;
+    ListLiveShareMembers -> (Vec<(String, ShareMemberStatus)>, u64);
     ClearOffsets -> ();
     AlterGroupSettings -> ();
     ListGroupSettings -> Vec<(String, ConsumerSettings)>;

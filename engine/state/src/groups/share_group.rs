@@ -3,6 +3,7 @@
 //! memory only.
 
 mod kept_settings;
+mod long_fetches;
 mod members;
 mod partition_counts;
 mod settings;
@@ -15,7 +16,7 @@ pub use settings::{SHARE_SETTINGS, ShareSetting};
 use super::ConsumerGroupDescription;
 use crate::offsets::Generation;
 use flumen_model::node::topic::Change;
-use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
+use flumen_model::{Code, Error, RaftGroupId, Result, TopicId, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -48,18 +49,51 @@ pub struct DescribeShareGroups {
     pub groups: Vec<String>,
 }
 
-/// Requests the time for which a member counts as alive without another heartbeat, in milliseconds. It is 0 for
-/// an unknown member, unless the coordinator is so new that the member may not have found it yet.
+/// Requests the status of a member for which a node keeps the locks of an ordered queue.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShareMemberLiveness {
     /// The group's id.
     pub group: String,
     /// The member's id.
     pub member: String,
+    /// For how many more milliseconds the member may need its locks on that node.
+    pub needs_ms: u64,
 }
 
-/// Requests [`ShareMemberLiveness`] for a whole group. The response has the id and time of each live member,
-/// and the time of all others.
+/// What the coordinator knows of a member.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShareMemberStatus {
+    /// The time for which it counts as alive without another heartbeat. It is 0 for an unknown member, unless
+    /// the coordinator is so new that the member may not have found it yet.
+    pub alive_ms: u64,
+    /// The largest [`ShareMemberLiveness::needs_ms`] of all nodes. It is 0 in a list of members.
+    pub needs_ms: u64,
+    /// Its membership.
+    pub state: ShareMemberState,
+}
+
+/// A member's place in its group, and its partitions of the queue with the group's name.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub enum ShareMemberState {
+    /// It has not joined this coordinator, has timed out, or has left long ago.
+    #[default]
+    Unknown,
+    /// It has left within the last minute.
+    Left,
+    /// It is assigned all partitions.
+    HasAll,
+    /// It is assigned only these partitions.
+    HasOnly(Vec<RaftGroupId>),
+}
+
+impl ShareMemberState {
+    /// Whether the member is known not to fetch from a partition.
+    pub fn lacks(&self, partition: RaftGroupId) -> bool {
+        matches!(self, ShareMemberState::HasOnly(own) if !own.contains(&partition))
+    }
+}
+
+/// Requests the id and status of each live member of a group, and the time for which all others count as alive.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ListLiveShareMembers {
     /// The group's id.

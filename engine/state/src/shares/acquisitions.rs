@@ -9,7 +9,7 @@ mod redelivery;
 
 pub use indexed::{IndexedJobs, Scan};
 pub use job_states::JobState;
-pub use locks::{DISCONNECT_GRACE, TIME_FOR_JOBS_MAX};
+pub use locks::{DISCONNECT_GRACE, Liveness, TIME_FOR_JOBS_MAX};
 
 use super::gaps::WindowGaps;
 use super::job_index::JobIndex;
@@ -33,7 +33,7 @@ const AT_ONCE: UnixMillis = UnixMillis(0);
 const ALONE_AFTER: u8 = 2;
 /// The maximum total time that a record may be held, including renewals, because it blocks the deletion of
 /// all later records.
-const HELD_MAX: Duration = Duration::from_secs(12 * 3600);
+pub(crate) const HELD_MAX: Duration = Duration::from_secs(12 * 3600);
 /// The window moves past at most this many ranges of records whose dead-letter records are not written yet.
 /// Each range is in every checkpoint.
 pub(super) const DEAD_RANGES_MAX: usize = 5_000;
@@ -178,6 +178,7 @@ pub struct Acquisitions {
     inherited_checked_at: Mono,
     /// When the leader last looked for expired locks of an ordered queue.
     expiry_checked_at: Mono,
+    long_fetch: locks::LongFetch,
     /// The Kafka sessions whose locks the node has extended. Some may hold none any more.
     extended: Vec<Holder>,
     /// The unfinished records whose last delivery ended without an acknowledgement, as when a worker crashes.
@@ -213,6 +214,7 @@ impl Acquisitions {
             inherited,
             inherited_checked_at: now,
             expiry_checked_at: now,
+            long_fetch: locks::LongFetch::default(),
             extended: Vec::new(),
             abandoned: OffsetRanges::default(),
             has_replicated_locks: false,

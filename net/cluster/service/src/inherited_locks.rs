@@ -5,10 +5,11 @@
 //! long as the worker's heartbeats reach the coordinator.
 
 use crate::ShardService;
-use flumen_engine::groups::ListLiveShareMembers;
-use flumen_engine::shares::Member;
+use flumen_engine::groups::{ListLiveShareMembers, ShareMemberStatus};
+use flumen_engine::shares::{Liveness, Member};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
+use flumen_model::RaftGroupId;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,21 +19,25 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// The longest wait for the coordinator in one round.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The time for which each member of a share group counts as alive.
+/// The coordinator's response for one share group.
 #[derive(Default)]
-struct Liveness {
-    members: BTreeMap<Member, Duration>,
-    others: Duration,
+struct LiveMembers {
+    members: BTreeMap<Member, ShareMemberStatus>,
+    others_ms: u64,
 }
 
-impl Liveness {
-    fn new(members: &[(String, u64)], others_ms: u64) -> Liveness {
-        let members = members.iter().map(|(id, ms)| (Member::of_kafka_id(id), Duration::from_millis(*ms)));
-        Liveness { members: members.collect(), others: Duration::from_millis(others_ms) }
+impl LiveMembers {
+    fn new(members: Vec<(String, ShareMemberStatus)>, others_ms: u64) -> LiveMembers {
+        let members = members.into_iter().map(|(id, status)| (Member::of_kafka_id(&id), status));
+        LiveMembers { members: members.collect(), others_ms }
     }
 
-    fn of(&self, member: Member) -> Duration {
-        self.members.get(&member).copied().unwrap_or(self.others)
+    fn liveness(&self, member: Member, partition: RaftGroupId) -> Liveness {
+        let status = self.members.get(&member);
+        Liveness {
+            alive_for: Duration::from_millis(status.map_or(self.others_ms, |status| status.alive_ms)),
+            will_return: !status.is_some_and(|status| status.state.lacks(partition)),
+        }
     }
 }
 
@@ -42,7 +47,7 @@ impl<B: IoBackend> ShardService<B> {
         let backend = self.shard.backend();
         let shares = &self.shard.jobs().shares;
         // The coordinator's last response for each share group.
-        let mut known: BTreeMap<Box<str>, Liveness> = BTreeMap::new();
+        let mut known: BTreeMap<Box<str>, LiveMembers> = BTreeMap::new();
         while let Some(inherited) = shares.wait_for_inherited_locks().await {
             let Ok(router) = self.router() else { return };
             let calls = Vec::from_iter(inherited.keys().map(|group| {
@@ -53,15 +58,16 @@ impl<B: IoBackend> ShardService<B> {
             let deadline = backend.now().plus(COORDINATOR_TIMEOUT);
             let mut earlier = std::mem::take(&mut known);
             for ((group, partitions), call) in inherited.into_iter().zip(calls) {
-                let liveness = match timeout(backend, deadline.since(backend.now()), call).await {
-                    Ok(Ok((members, others_ms))) => Liveness::new(&members, others_ms),
+                let live = match timeout(backend, deadline.since(backend.now()), call).await {
+                    Ok(Ok((members, others_ms))) => LiveMembers::new(members, others_ms),
                     // A coordinator's outage says nothing about the workers, so they keep their locks.
                     _ => earlier.remove(&group).unwrap_or_default(),
                 };
                 for partition in partitions {
-                    shares.extend_inherited_locks(&partition, &group, |member| liveness.of(member));
+                    let liveness = |member| live.liveness(member, partition.raft_group());
+                    shares.extend_inherited_locks(&partition, &group, liveness);
                 }
-                known.insert(group, liveness);
+                known.insert(group, live);
             }
             backend.sleep(INTERVAL).await;
         }

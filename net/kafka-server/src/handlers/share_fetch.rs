@@ -20,7 +20,7 @@ use flumen_access::Resource;
 use flumen_engine::activity::Traffic;
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::metadata::Topic;
-use flumen_engine::shares::{Member, Rules, Share};
+use flumen_engine::shares::{AcknowledgeType, Member, Rules, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::share::{KafkaError, SharePartition, ShareReply, ShareRequest};
@@ -88,7 +88,7 @@ async fn in_session<B: IoBackend>(
         sessions.share.borrow_mut().check_out(&request, is_fetch, || java::new_connection_id(context))?;
     let bytes = sessions.share.borrow().bytes() + session.bytes();
     if !sessions.share_memory.borrow_mut().resize(bytes) {
-        end_share_session(context, session).await;
+        end_share_session(context, session, Duration::ZERO).await;
         backend.sleep(wait_of(&request)).await;
         return Err(codes::SHARE_SESSION_LIMIT_REACHED);
     }
@@ -129,7 +129,7 @@ async fn authorize_share_session<B: IoBackend>(
     let Err(error) = context.authorize_group(api, &request.group) else { return Ok(()) };
     let session = sessions.share.borrow_mut().remove(request);
     if let Some(session) = session {
-        end_share_session(context, session).await;
+        end_share_session(context, session, Duration::ZERO).await;
     }
     // Back off here, because clients retry immediately after any error.
     context.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
@@ -176,8 +176,13 @@ async fn close_share_session<B: IoBackend>(context: &RequestContext<B>, mut sess
 }
 
 /// Releases the records of a member that may still be running them, in an ordered queue after a grace period.
-pub(crate) async fn end_share_session<B: IoBackend>(context: &RequestContext<B>, mut session: ShareSession) {
-    held_jobs::keep_after_disconnect(context, &mut session);
+/// Its connection has been idle for `idle_for`.
+pub(crate) async fn end_share_session<B: IoBackend>(
+    context: &RequestContext<B>,
+    mut session: ShareSession,
+    idle_for: Duration,
+) {
+    held_jobs::keep_after_disconnect(context, &mut session, idle_for);
     for (shard, raft_group) in session.acquired_from {
         if context.shard().jobs().shares.keeps_locks(raft_group) {
             continue;
@@ -229,6 +234,9 @@ async fn acknowledge<B: IoBackend>(
             (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
             (Ok((shard, raft_group)), Ok(verdicts)) => {
                 session.record_verdicts(&verdicts, context.server.backend().now());
+                if verdicts.iter().any(|(_, _, verdict)| *verdict == AcknowledgeType::Renew) {
+                    held_jobs::record_poll(context, session);
+                }
                 let java_verdicts = if is_java { verdicts.clone() } else { Vec::new() };
                 let acknowledge =
                     Acknowledge { raft_group, member: session.holder.member, acknowledgements: verdicts };
@@ -267,6 +275,7 @@ async fn fetch<B: IoBackend>(
 ) {
     let context = &connection.context;
     let backend = context.server.backend();
+    held_jobs::record_poll(context, session);
     if request.bytes_max <= 0 {
         // Nothing fits in zero bytes. The wait keeps the client from polling in a busy loop.
         backend.sleep(wait_of(request)).await;

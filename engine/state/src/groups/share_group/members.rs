@@ -1,7 +1,8 @@
 //! The members of all share groups and their assignments. Assignments fence nothing, so none of this is
 //! durable: a new coordinator starts empty, and members rejoin after their next heartbeat.
 
-use super::{ShareGroup, ShareHeartbeat, ShareMemberLiveness};
+use super::long_fetches::LongFetches;
+use super::{ShareGroup, ShareHeartbeat, ShareMemberLiveness, ShareMemberState, ShareMemberStatus};
 use crate::groups::classic_group::unknown_member;
 use crate::groups::coordinator::in_group;
 use crate::groups::events::{GroupEvent, MembershipChanges, ShareMembership};
@@ -9,7 +10,8 @@ use crate::groups::member::millis;
 use crate::groups::{
     Assigned, ConsumerDescription, ConsumerGroupDescription, ConsumerStatus, HeartbeatResponse, Settings,
 };
-use crate::metadata::MetadataView;
+use crate::metadata::{MetadataView, Topic};
+use crate::shares::HELD_MAX;
 use flumen_model::node::limits::{
     CONSUMER_HEARTBEAT_EVERY_MS, CONSUMER_HEARTBEAT_MS, SHARE_MEMBERS_PER_PARTITION,
 };
@@ -53,8 +55,17 @@ struct Member {
 }
 
 impl Member {
-    fn alive_ms(&self, now: Mono) -> u64 {
-        self.alive_until.since(now).as_millis() as u64
+    fn status(&self, queue: Option<&Topic>, now: Mono) -> ShareMemberStatus {
+        let stripe = queue.and_then(|queue| self.stripes.iter().find(|stripe| stripe.topic == queue.id));
+        let state = match queue.zip(stripe) {
+            Some((_, Stripe { step: 1, .. })) => ShareMemberState::HasAll,
+            Some((queue, stripe)) => {
+                let own = queue.partitions.iter().skip(stripe.first).step_by(stripe.step);
+                ShareMemberState::HasOnly(own.map(|partition| partition.raft_group).collect())
+            }
+            None => ShareMemberState::HasOnly(Vec::new()),
+        };
+        ShareMemberStatus { alive_ms: self.alive_until.since(now).as_millis() as u64, needs_ms: 0, state }
     }
 
     fn assigned(&self) -> Assigned {
@@ -125,6 +136,7 @@ pub struct ShareMembers {
     bytes: u64,
     swept_at: Mono,
     events: Vec<GroupEvent>,
+    long_fetches: LongFetches,
 }
 
 impl ShareHeartbeat {
@@ -159,6 +171,7 @@ impl ShareMembers {
             return;
         }
         self.swept_at = now;
+        self.long_fetches.sweep(now);
         let mut gone = Vec::new();
         for (name, group) in &self.groups {
             let expired = group.members.iter().filter(|(_, member)| member.session_deadline <= now);
@@ -197,6 +210,7 @@ impl ShareMembers {
         let id = request.member.as_str();
         if request.epoch == LEAVE_EPOCH {
             self.remove(&request.group, id, |changes| changes.left += 1);
+            self.long_fetches.record_leave(id, now);
             return Ok(HeartbeatResponse {
                 member: id.into(),
                 epoch: LEAVE_EPOCH,
@@ -275,18 +289,37 @@ impl ShareMembers {
         Ok(())
     }
 
-    /// For how many milliseconds a member counts as alive without another heartbeat.
-    pub fn alive_ms(&self, request: &ShareMemberLiveness, now: Mono) -> u64 {
+    /// Notes a node's need for a member's locks, and returns the member's status.
+    pub fn status(
+        &mut self,
+        request: &ShareMemberLiveness,
+        topics: &MetadataView,
+        now: Mono,
+    ) -> ShareMemberStatus {
+        let until = now.plus(Duration::from_millis(request.needs_ms).min(HELD_MAX));
+        let note = self.long_fetches.record_need(&request.member, until, now);
         let group = self.groups.get(request.group.as_str());
-        let member = group.and_then(|group| group.members.get(request.member.as_str()));
-        member.map_or(0, |member| member.alive_ms(now))
+        let status = match group.and_then(|group| group.members.get(request.member.as_str())) {
+            Some(member) => member.status(topics.topic(&request.group).map(AsRef::as_ref), now),
+            None if note.has_left => {
+                ShareMemberStatus { state: ShareMemberState::Left, ..Default::default() }
+            }
+            None => ShareMemberStatus::default(),
+        };
+        ShareMemberStatus { needs_ms: note.needs_until.since(now).as_millis() as u64, ..status }
     }
 
-    /// The ids of a group's members that count as alive, and for how many more milliseconds they do.
-    pub fn list_live(&self, group: &str, now: Mono) -> Vec<(String, u64)> {
+    /// The ids of a group's members that count as alive, each with its status.
+    pub fn list_live(
+        &self,
+        group: &str,
+        topics: &MetadataView,
+        now: Mono,
+    ) -> Vec<(String, ShareMemberStatus)> {
+        let queue = topics.topic(group).map(AsRef::as_ref);
         let members = self.groups.get(group).into_iter().flat_map(|group| &group.members);
         let live = members.filter(|(_, member)| member.alive_until > now);
-        live.map(|(id, member)| (id.to_string(), member.alive_ms(now))).collect()
+        live.map(|(id, member)| (id.to_string(), member.status(queue, now))).collect()
     }
 
     /// Whether a group has members.

@@ -1,7 +1,7 @@
 //! The replicated locks of an ordered queue. The leader commits a lock before it sends the job, so the next
 //! leader knows exactly which jobs may be running, and delivers all other keys at once.
 
-use super::{AT_ONCE, Acquired, Acquisitions, Holder, Member, Slot, not_acquired};
+use super::{AT_ONCE, Acquired, Acquisitions, HELD_MAX, Holder, Member, Slot, not_acquired};
 use crate::shares::{Ledger, RecordState};
 use flumen_model::{Mono, Offset, Result};
 use rangemap::{RangeMap, RangeSet};
@@ -9,8 +9,15 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-/// The longest time for which a Kafka worker's locks are extended. It is Kafka's default `max.poll.interval.ms`.
+/// The longest time for which a Kafka worker's locks are extended if it may have dropped their jobs. The status
+/// warns of any longer extension. It is Kafka's default `max.poll.interval.ms`.
 pub const TIME_FOR_JOBS_MAX: Duration = Duration::from_secs(300);
+
+/// The jobs that a new leader assumes in a worker's fetch. It is Kafka's default `max.poll.records`.
+const JOBS_PER_FETCH: u32 = 500;
+
+/// A long fetch counts as ended this long after the last extension of its locks.
+const LONG_FETCH_ENDS_AFTER: Duration = Duration::from_secs(5);
 
 /// How long the locks of an ordered queue outlast their worker's connection.
 pub const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
@@ -20,6 +27,31 @@ const PAUSED_AFTER: Duration = Duration::from_secs(1);
 
 /// The connection of a lock that waits for its member's next fetch in any session.
 pub(super) const NO_SESSION: u64 = 0;
+
+/// What a leader knows of a member that holds a lock from an earlier leader.
+#[derive(Clone, Copy, Debug)]
+pub struct Liveness {
+    /// The time for which it counts as alive.
+    pub alive_for: Duration,
+    /// It is not known to have lost the partition, so its next fetch will get the job again.
+    pub will_return: bool,
+}
+
+/// The record of extensions that last so long that the worker may hang.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LongFetch {
+    until: Mono,
+}
+
+impl LongFetch {
+    /// Moves the `end` of a `lock` that has run since `start` to `to`, unless that is earlier.
+    fn extend(&mut self, end: &mut Mono, to: Mono, (start, lock): (Mono, Duration), now: Mono) {
+        if to > now && to >= *end && now.since(start) > TIME_FOR_JOBS_MAX.max(lock) {
+            self.until = now.plus(LONG_FETCH_ENDS_AFTER);
+        }
+        *end = to.max(*end);
+    }
+}
 
 /// The locks that an earlier leader has granted. Each of them is an acquired slot too.
 #[derive(Clone, Debug)]
@@ -176,7 +208,9 @@ impl Acquisitions {
                 owner = Some(*holder);
                 let is_renewal = !*is_disconnected && !by.is_zero();
                 let to = now.plus(if is_renewal { by + lock.saturating_sub(DISCONNECT_GRACE) } else { by });
-                *until = to.min((*since).max(*busy_until).plus(held_max)).max(*until);
+                let start = (*since).max(*busy_until);
+                let to = to.min(start.plus(held_max.max(*lock))).min(since.plus(HELD_MAX));
+                self.long_fetch.extend(until, to, (start, *lock), now);
                 extended.push((range.clone(), slot));
             }
         }
@@ -267,17 +301,25 @@ impl Acquisitions {
         !self.inherited.is_empty()
     }
 
+    /// Whether the locks of a Kafka worker's fetch are being extended beyond [`TIME_FOR_JOBS_MAX`].
+    pub fn has_long_fetch(&self, now: Mono) -> bool {
+        now < self.long_fetch.until
+    }
+
     /// Extends the locks from an earlier leader by the time for which their members count as alive. This leader
-    /// cannot know how many jobs a member holds in other partitions, so the limit is [`TIME_FOR_JOBS_MAX`].
-    pub fn extend_inherited_locks(&mut self, alive_for: impl Fn(Member) -> Duration, now: Mono) {
+    /// cannot know how many jobs a member holds in other partitions, so it assumes a full fetch.
+    pub fn extend_inherited_locks(&mut self, liveness: impl Fn(Member) -> Liveness, now: Mono) {
         self.inherited_checked_at = now;
         let mut extended = Vec::new();
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
-            if let Slot::Acquired { holder, since, until, busy_until, .. } = &mut slot
+            if let Slot::Acquired { holder, since, until, lock, busy_until, .. } = &mut slot
                 && self.inherited.contains(range.start)
             {
-                let latest = (*since).max(*busy_until).plus(TIME_FOR_JOBS_MAX);
-                *until = now.plus(alive_for(holder.member)).min(latest).max(*until);
+                let Liveness { alive_for, will_return } = liveness(holder.member);
+                let for_jobs = if will_return { *lock * JOBS_PER_FETCH } else { Duration::ZERO };
+                let start = (*since).max(*busy_until);
+                let latest = start.plus(for_jobs.max(TIME_FOR_JOBS_MAX)).min(since.plus(HELD_MAX));
+                self.long_fetch.extend(until, now.plus(alive_for).min(latest), (start, *lock), now);
                 extended.push((range.clone(), slot));
             }
         }

@@ -70,10 +70,10 @@ fn only_a_new_session_of_its_member_gets_an_inherited_job_again() {
 #[test]
 fn an_inherited_lock_outlasts_its_connection_and_its_expiry_is_no_delivery() {
     let mut acquisitions = Leader::successor().acquisitions;
-    acquisitions.extend_inherited_locks(|_| Duration::ZERO, at(1049).mono);
+    acquisitions.extend_inherited_locks(|_| alive_for(0, true), at(1049).mono);
     assert_eq!(acquisitions.expired(Some(1), &ORDERED, at(1049)), []);
     assert_eq!(acquisitions.expired(None, &ORDERED, at(1050)), [], "its holder may be alive");
-    acquisitions.extend_inherited_locks(|_| Duration::ZERO, at(1050).mono);
+    acquisitions.extend_inherited_locks(|_| alive_for(0, true), at(1050).mono);
     let returned = RecordState::Released { deliveries: 0, due: UnixMillis(0) };
     assert_eq!(acquisitions.expired(None, &ORDERED, at(1050)), [(run(0, 1), returned)]);
 }
@@ -87,12 +87,16 @@ fn a_job_that_was_not_sent_is_ready_again_unless_an_earlier_leader_has_sent_it()
     assert_eq!(leader.acquire(NEW_SESSION), first_delivery(0));
 }
 
+fn alive_for(seconds: u64, will_return: bool) -> crate::shares::Liveness {
+    crate::shares::Liveness { alive_for: Duration::from_secs(seconds), will_return }
+}
+
 #[test]
-fn an_inherited_lock_lasts_while_its_member_is_alive_but_at_most_five_minutes() {
+fn an_inherited_lock_lasts_while_its_member_is_alive_but_at_most_five_minutes_without_its_partition() {
     let is_held = |alive: Holder, now| {
         let mut acquisitions = Leader::successor().acquisitions;
-        let alive_for = |member| Duration::from_secs(if member == alive.member { 5 } else { 0 });
-        acquisitions.extend_inherited_locks(alive_for, at(now).mono);
+        let liveness = |member| alive_for(if member == alive.member { 5 } else { 0 }, false);
+        acquisitions.extend_inherited_locks(liveness, at(now).mono);
         acquisitions.expired(None, &ORDERED, at(now)).is_empty()
     };
     assert!(!is_held(holder(2), 9000));

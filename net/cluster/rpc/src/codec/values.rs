@@ -37,7 +37,7 @@ use flumen_engine::groups::{
     DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
     GroupDescription, GroupListing, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, LeaveGroup,
     ListConsumerGroups, ListGroupSettings, ListGroups, ListLiveShareMembers, ShareGroup,
-    ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, SyncGroup, SyncResponse,
+    ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMemberStatus, SyncGroup, SyncResponse,
 };
 use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
@@ -121,7 +121,7 @@ archived! {
     ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs, CloseShareSession, DescribeDelivery,
     ExtendLocks, ShareMemberLiveness, ListLiveShareMembers, AnnounceRenewal,
     // Responses.
-    JobPage, FinishedPage, (u64, u64), (Vec<(String, u64)>, u64),
+    JobPage, FinishedPage, (u64, u64), ShareMemberStatus, (Vec<(String, ShareMemberStatus)>, u64),
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,
     Vec<Result<Option<TaskResult>>>, Vec<Result<Vec<(Offset, Offset)>>>,
     bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>,

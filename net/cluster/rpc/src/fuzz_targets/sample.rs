@@ -36,8 +36,8 @@ use flumen_engine::groups::{
     DescribeGroups, DescribeShareGroups, FetchOffsets, GroupDescription, GroupListing, GroupStatus,
     Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, Joined, JoinedMember, LeaveGroup, LeavingMember,
     ListConsumerGroups, ListGroupSettings, ListGroups, ListLiveShareMembers, MemberDescription, Protocol,
-    ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, SyncGroup,
-    SyncResponse, TopicOffsets,
+    ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMemberState,
+    ShareMemberStatus, SyncGroup, SyncResponse, TopicOffsets,
 };
 use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
@@ -258,7 +258,8 @@ structs! {
     ResetShared { share starts }
     ShareHeartbeat { group member epoch client_id client_host topics }
     DescribeShareGroups { groups }
-    ShareMemberLiveness { group member }
+    ShareMemberLiveness { group member needs_ms }
+    ShareMemberStatus { alive_ms needs_ms state }
     ListLiveShareMembers { group }
     ShareGroupDescription { stored live is_partial }
     ShareGroup { settings topics }
@@ -293,6 +294,9 @@ one_of! {
         AcknowledgeType::Accept, AcknowledgeType::Release(Sample::draw(rng)), AcknowledgeType::Reject,
         AcknowledgeType::Renew, AcknowledgeType::Return,;
     Start: rng => Start::Latest, Start::Earliest, Start::Ago(Sample::draw(rng)),;
+    ShareMemberState: rng =>
+        ShareMemberState::Unknown, ShareMemberState::Left, ShareMemberState::HasAll,
+        ShareMemberState::HasOnly(Sample::draw(rng)),;
     ShareChange: rng =>
         ShareChange::AddTopics(Sample::draw(rng)), ShareChange::RemoveTopics(Sample::draw(rng)),
         ShareChange::Settings(Sample::draw(rng)),;

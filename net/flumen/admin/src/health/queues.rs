@@ -39,6 +39,13 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
                  worker that keeps failing"
             )
         }));
+        warnings.extend(list("long_fetches").next().map(|partition| {
+            format!(
+                "a Kafka worker has held jobs of {queue}/{partition} for over five minutes, and their keys wait; \
+                 the leader's log names it. If it hangs, restart it. If the keys still wait then, restart the \
+                 leader or move its leaderships with `flumen cluster maintenance NODE`"
+            )
+        }));
         for (hash, partition) in list("keys").map(|key| (number(key, "/0"), number(key, "/1"))) {
             if partition_of_key.insert((queue, hash), partition).is_some_and(|other| other != partition) {
                 warnings.insert(format!(

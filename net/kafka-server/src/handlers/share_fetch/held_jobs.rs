@@ -1,14 +1,19 @@
 //! The points at which a share session of an ordered queue updates its core's lock keeper.
 
+use super::java::is_java_client;
 use super::other_leaders::is_librdkafka;
 use crate::context::RequestContext;
-use crate::lock_keeper::HeldJobs;
+use crate::held_jobs::{HeldJobs, Link, Observed};
 use crate::share_session::ShareSession;
-use flumen_engine::groups::ShareMemberLiveness;
 use flumen_engine::shares::TIME_FOR_JOBS_MAX;
 use flumen_io::IoBackend;
 use flumen_kafka::share::ShareRequest;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Java's clients close a connection that has been idle for their `connections.max.idle.ms`, nine minutes by
+/// default. The node's count can start a little later.
+const JAVA_CLOSES_AFTER: Duration = Duration::from_secs(535);
 
 /// The session has got jobs.
 pub(super) fn keep<B: IoBackend>(
@@ -18,15 +23,25 @@ pub(super) fn keep<B: IoBackend>(
 ) {
     let lock = session.lock();
     let jobs = HeldJobs {
-        member: ShareMemberLiveness { group: request.group.clone(), member: request.member.clone() },
+        group: request.group.clone(),
+        member: request.member.clone(),
+        peer: context.peer,
         partitions: session.acquired_from.clone(),
+        sent_at: context.server.backend().now(),
+        lock,
         time_max: session.pace.time_for_jobs(lock, brokers_in_parallel(context, &request.group)),
-        due: context.server.backend().now().plus(lock / 2),
-        is_connected: true,
-        failures: 0,
+        link: Link::Open,
+        observed: Observed::default(),
     };
     session.held = Some(jobs.clone());
-    context.server.lock_keeper.keep(session.holder.connection, jobs);
+    context.server.lock_keeper.keep(session.holder.connection, jobs, lock / 2);
+}
+
+/// The session fetches, or renews a job.
+pub(super) fn record_poll<B: IoBackend>(context: &RequestContext<B>, session: &ShareSession) {
+    if session.held.is_some() {
+        context.server.lock_keeper.record_poll(session.holder.connection);
+    }
 }
 
 /// The session has no more jobs.
@@ -36,15 +51,22 @@ pub(super) fn forget<B: IoBackend>(context: &RequestContext<B>, session: &mut Sh
     }
 }
 
-/// The session's connection has ended, so its locks are about to be shortened.
-pub(super) fn keep_after_disconnect<B: IoBackend>(context: &RequestContext<B>, session: &mut ShareSession) {
-    if let Some(jobs) = session.held.take() {
-        // A job whose renewal has failed still runs, and may have to wait for another before it is sent again.
-        let time_max =
-            if session.pace.renews() { jobs.time_max.max(TIME_FOR_JOBS_MAX) } else { jobs.time_max };
-        let jobs = HeldJobs { due: context.server.backend().now(), is_connected: false, time_max, ..jobs };
-        context.server.lock_keeper.keep(session.holder.connection, jobs);
+/// The session's connection has ended after being idle for `idle_for`, so its locks are about to be shortened.
+pub(super) fn keep_after_disconnect<B: IoBackend>(
+    context: &RequestContext<B>,
+    session: &mut ShareSession,
+    idle_for: Duration,
+) {
+    let Some(jobs) = session.held.take() else { return };
+    let keeper = &context.server.lock_keeper;
+    let mut jobs = keeper.forget(session.holder.connection).unwrap_or(jobs);
+    // A job whose renewal has failed still runs, and may have to wait for another before it is sent again.
+    if session.pace.renews() {
+        jobs.time_max = jobs.time_max.max(TIME_FOR_JOBS_MAX);
     }
+    let is_idle = is_java_client(context) && idle_for >= JAVA_CLOSES_AFTER;
+    jobs.link = if is_idle { Link::ClosedAsIdle } else { Link::Broken };
+    keeper.keep(session.holder.connection, jobs, Duration::ZERO);
 }
 
 /// The number of nodes from which the worker can hold jobs at the same time.

@@ -21,11 +21,7 @@ async fn busy_member(three: &Three) -> Member {
     fixture.produce(0, 21).await;
     let mut member = fixture.member_on(three.client(leader).await, TOPIC).await;
     assert_eq!(member.heartbeat(0).await.error_code, 0);
-    for (first, last) in [(0, 0), (1, 4)] {
-        assert_eq!(member.acquire(500, 100).await, [(0, first, last, 1)]);
-        assert_eq!(member.acknowledge(first, last, &[ACCEPT]).await, 0);
-    }
-    assert_eq!(member.acquire(500, 100).await, [(0, 5, 20, 1)]);
+    member.take_sixteen_jobs().await;
     member
 }
 
@@ -183,4 +179,54 @@ fn a_job_in_a_java_members_buffer_stays_locked_while_it_renews_a_job_of_another_
         }
         assert!(freed_at.is_some_and(|second| second > 420), "{freed_at:?}");
     });
+}
+
+#[test]
+fn a_job_in_a_java_members_buffer_stays_locked_while_it_runs_a_large_fetch_of_another_broker() {
+    on_three(31, move |three| async move {
+        let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
+        three.make(topic(TOPIC, 2, 3, &settings)).await;
+        three.backend.sleep(5 * SECOND).await;
+        let leaders = three.metadata(1, &[TOPIC]).await.unwrap().leaders();
+        assert_ne!(leaders[0], leaders[1]);
+        let member = fixture_on(&three, 1).await.member_on(three.client(1).await, TOPIC).await;
+        let mut sessions = Vec::new();
+        for ((partition, leader), jobs) in (0..).zip(&leaders).zip([21, 1]) {
+            fixture_on(&three, *leader).await.produce(partition, jobs).await;
+            let session = member.session_for(three.client(*leader).await, partition);
+            session.name_java().await;
+            sessions.push(session);
+        }
+        sessions[0].take_sixteen_jobs().await;
+        assert_eq!(sessions[1].acquire(500, 100).await, [(1, 0, 0, 1)]);
+        let other = fixture_on(&three, 1).await.member_on(three.client(1).await, TOPIC).await;
+        let mut other = other.session_for(three.client(leaders[1]).await, 1);
+        let mut freed_at = None;
+        for second in 0..340 {
+            three.backend.sleep(SECOND).await;
+            assert_eq!(member.heartbeat(0).await.error_code, 0);
+            if !other.acquire(1, 0).await.is_empty() {
+                freed_at = freed_at.or(Some(second));
+            }
+        }
+        assert!(freed_at.is_some_and(|second| second > 170), "{freed_at:?}");
+    });
+}
+
+#[test]
+fn a_member_keeps_its_jobs_from_an_earlier_leader_beyond_five_minutes_only_while_it_has_their_partition() {
+    for is_assigned in [true, false] {
+        on_three(31, move |three| async move {
+            let mut member = busy_member(&three).await;
+            let leader = three.leader(TOPIC).await;
+            let survivor = others(leader)[0];
+            three.kill(leader);
+            member.client = three.client(survivor).await;
+            for _ in 0..340 {
+                three.backend.sleep(SECOND).await;
+                member.join(if is_assigned { TOPIC } else { "other" }).await;
+            }
+            assert_eq!(has_free_job(&three, survivor).await, !is_assigned);
+        });
+    }
 }

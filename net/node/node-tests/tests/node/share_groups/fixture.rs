@@ -207,12 +207,29 @@ impl Member {
             .map_or(response.error_code, |topic| topic.partitions[0].acknowledge_error_code)
     }
 
+    /// Finishes the first five jobs of an ordered queue so quickly that it gets the offsets 5 to 20 at once.
+    pub(crate) async fn take_sixteen_jobs(&mut self) {
+        for (first, last) in [(0, 0), (1, 4)] {
+            assert_eq!(self.acquire(500, 100).await, [(0, first, last, 1)]);
+            assert_eq!(self.acknowledge(first, last, &[ACCEPT]).await, 0);
+        }
+        assert_eq!(self.acquire(500, 100).await, [(0, 5, 20, 1)]);
+    }
+
     pub(crate) async fn heartbeat(&self, epoch: i32) -> ShareGroupHeartbeatResponse {
+        self.send_heartbeat(epoch, TOPIC).await
+    }
+
+    pub(crate) async fn join(&self, topic: &str) {
+        self.send_heartbeat(0, topic).await;
+    }
+
+    async fn send_heartbeat(&self, epoch: i32, topic: &str) -> ShareGroupHeartbeatResponse {
         let request = ShareGroupHeartbeatRequest::default()
             .with_group_id(GroupId(text(&self.group)))
             .with_member_id(text(&self.id))
             .with_member_epoch(epoch)
-            .with_subscribed_topic_names((epoch == 0).then(|| vec![name(TOPIC)]));
+            .with_subscribed_topic_names((epoch == 0).then(|| vec![name(topic)]));
         self.client.call(Api::ShareGroupHeartbeat, &request).await
     }
 }

@@ -1,8 +1,10 @@
 //! Tests of the locks that a node extends for a Kafka worker of an ordered queue.
 
+use crate::common::NativeClient;
 use crate::common::kafka::KafkaClient;
 use crate::share_groups::fixture::*;
 use flumen_io::mem::MemWorld;
+use flumen_wire::StatusRequest;
 
 /// A member that holds the jobs 1 to 4 with locks of 10 s, and its heartbeat epoch.
 async fn member_with_four_jobs(fixture: &Fixture) -> (Member, i32) {
@@ -131,5 +133,127 @@ fn a_member_that_has_renewed_a_job_after_a_reconnect_loses_it_when_its_lock_ends
         assert_eq!(member.acknowledge(0, 0, &[RENEW]).await, 0);
         send_heartbeats(&fixture, &member, epoch, 11).await;
         assert!(has_free_job(&fixture).await);
+    });
+}
+
+/// A member that holds 16 jobs with locks of a minute. After 30 s it has left its group, as a client does whose
+/// fetch outlasts its `max.poll.interval.ms`.
+async fn late_member(fixture: &Fixture, is_java: bool) -> Member {
+    fixture.create(1, &[QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "60000")]).await;
+    fixture.produce(0, 21).await;
+    let mut member = fixture.member(TOPIC).await;
+    if is_java {
+        member.name_java().await;
+    }
+    let epoch = member.heartbeat(0).await.member_epoch;
+    member.take_sixteen_jobs().await;
+    send_heartbeats(fixture, &member, epoch, 30).await;
+    assert_eq!(member.heartbeat(-1).await.error_code, 0);
+    member
+}
+
+async fn wait(fixture: &Fixture, seconds: u32) {
+    for _ in 0..seconds {
+        fixture.sleep_ms(1000).await;
+        fixture.admin.topic(TOPIC).await;
+    }
+}
+
+async fn warns_of_a_long_fetch(fixture: &Fixture) -> bool {
+    let client = NativeClient::connect(&fixture.backend, 0).await;
+    client.call(&StatusRequest {}).await.unwrap().json.contains(r#""long_fetches":[0]"#)
+}
+
+#[test]
+fn a_member_that_has_left_keeps_its_jobs_and_its_connection_while_it_runs_them() {
+    on_a_node(|fixture| async move {
+        let mut member = late_member(&fixture, false).await;
+        wait(&fixture, 200).await;
+        assert!(!warns_of_a_long_fetch(&fixture).await);
+        wait(&fixture, 700).await;
+        assert!(!has_free_job(&fixture).await);
+        assert!(warns_of_a_long_fetch(&fixture).await);
+        assert_eq!(member.acknowledge(5, 20, &[ACCEPT]).await, 0);
+        wait(&fixture, 6).await;
+        assert!(!warns_of_a_long_fetch(&fixture).await);
+    });
+}
+
+#[test]
+fn a_member_that_has_left_and_hangs_loses_its_jobs_after_one_lock_time_for_each() {
+    on_a_node(|fixture| async move {
+        let _member = late_member(&fixture, false).await;
+        wait(&fixture, 925).await;
+        assert!(!has_free_job(&fixture).await);
+        wait(&fixture, 10).await;
+        assert!(has_free_job(&fixture).await);
+    });
+}
+
+#[test]
+fn a_member_that_has_left_loses_its_jobs_when_it_is_killed() {
+    for (is_java, seconds) in [(false, 700), (true, 400)] {
+        on_a_node(move |fixture| async move {
+            let member = late_member(&fixture, is_java).await;
+            wait(&fixture, seconds).await;
+            assert!(!has_free_job(&fixture).await);
+            drop(member);
+            wait(&fixture, 6).await;
+            assert!(has_free_job(&fixture).await);
+        });
+    }
+}
+
+#[test]
+fn a_java_member_that_has_left_keeps_its_jobs_when_it_closes_its_idle_connection() {
+    on_a_node(|fixture| async move {
+        let mut member = late_member(&fixture, true).await;
+        wait(&fixture, 540).await;
+        member.client = KafkaClient::connect(&fixture.backend).await;
+        wait(&fixture, 300).await;
+        assert!(!has_free_job(&fixture).await);
+        member.client = KafkaClient::connect(&fixture.backend).await;
+        member.epoch = 0;
+        member.heartbeat(0).await;
+        assert_eq!(member.acquire(500, 0).await, [(0, 5, 5, 1)]);
+    });
+}
+
+#[test]
+fn a_member_that_has_left_and_rejoined_needs_heartbeats_again() {
+    on_a_node(|fixture| async move {
+        let member = late_member(&fixture, false).await;
+        wait(&fixture, 100).await;
+        member.heartbeat(0).await;
+        wait(&fixture, 62).await;
+        assert!(has_free_job(&fixture).await);
+    });
+}
+
+#[test]
+fn a_member_that_keeps_fetching_without_acknowledging_loses_its_jobs_after_five_minutes() {
+    on_a_node(|fixture| async move {
+        let mut member = late_member(&fixture, true).await;
+        for _ in 0..260 {
+            wait(&fixture, 1).await;
+            member.join(TOPIC).await;
+            assert_eq!(member.acquire(500, 0).await, []);
+        }
+        assert!(!has_free_job(&fixture).await);
+        wait(&fixture, 15).await;
+        assert!(has_free_job(&fixture).await);
+    });
+}
+
+#[test]
+fn a_member_that_has_once_renewed_a_job_also_has_one_lock_time_for_each_of_its_jobs() {
+    on_a_node(|fixture| async move {
+        let (mut member, epoch) = member_with_four_jobs(&fixture).await;
+        assert_eq!(member.acknowledge(1, 1, &[RENEW]).await, 0);
+        assert_eq!(member.acknowledge(1, 4, &[ACCEPT]).await, 0);
+        fixture.produce(0, 4).await;
+        assert_eq!(member.acquire(500, 100).await, [(0, 5, 8, 1)]);
+        send_heartbeats(&fixture, &member, epoch, 39).await;
+        assert!(!has_free_job(&fixture).await);
     });
 }
