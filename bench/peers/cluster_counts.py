@@ -175,7 +175,8 @@ def disk_reads(flumen: str) -> Counts:
     batch = batch_of(120, 1024)
     with started([flumen], "--shards=1") as cluster:
         leaders = cluster.create("read", 12)
-        stored = cluster.produce("read", leaders, batch, 42) * len(batch)
+        # A burst outruns the segment flusher, and the followers' unflushed batches then displace those of the leaders.
+        stored = cluster.produce("read", leaders, batch, 42, 0.05) * len(batch)
 
         def read(readers: int) -> int:
             time.sleep(1)
