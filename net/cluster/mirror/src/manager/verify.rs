@@ -80,6 +80,14 @@ pub(super) async fn step<B: IoBackend>(
     }
     let client = manager.client();
     let view = context.view()?;
+    let is_promoted = |topic: &Topic| is_named(topic.name.as_str()) && topic.active_link().is_none();
+    if from.is_none() && view.topics_of_mirror(mirror.id).any(|(topic, _)| is_promoted(topic)) {
+        result.not_compared.push(
+            "the settings, replicas, committed offsets and ACLs of promoted topics, because they now belong to \
+             this cluster"
+                .to_owned(),
+        );
+    }
     let from = from.unwrap_or_default();
     let source = client.metadata().await?;
     let deadline = context.now().plus(STEP_TIME);

@@ -250,6 +250,18 @@ fn verify_allows_for_retention_and_aborts_and_finds_another_record() {
 }
 
 #[test]
+fn verify_says_what_it_no_longer_compares_after_a_promotion() {
+    with_kafka(|sites| async move {
+        sites.log(0).write(&["a"]);
+        sites.create().await;
+        sites.promote(false).await.unwrap();
+        let step = sites.run(Operation::Verify { name: name(), topics: Vec::new(), from: None }).await;
+        let skipped = step.unwrap().verification.unwrap().not_compared;
+        assert!(skipped.iter().any(|what| what.contains("of promoted topics")), "{skipped:?}");
+    });
+}
+
+#[test]
 fn records_at_the_source_after_a_promotion_cause_a_warning() {
     with_kafka(|sites| async move {
         sites.log(0).write(&["a"]);
