@@ -177,13 +177,15 @@ impl ShareSession {
         self.group.topics.binary_search(&topic).is_ok()
     }
 
-    /// Converts acknowledgements to ranges of consecutive offsets with the same verdict.
+    /// Converts acknowledgements to ranges of consecutive offsets with the same verdict. `is_job` says whether
+    /// they are for the group's own queue.
     ///
     /// # Errors
     /// [`Code::InvalidRequest`] for a malformed acknowledgement.
     pub(crate) fn verdicts(
         &self,
         acknowledgements: &[Acknowledgement],
+        is_job: bool,
     ) -> Result<Vec<(Offset, Offset, AcknowledgeType)>> {
         let invalid = |what| Err(Error::new(Code::InvalidRequest, what));
         let mut runs: Vec<(Offset, Offset, AcknowledgeType)> = Vec::new();
@@ -198,7 +200,9 @@ impl ShareSession {
             }
             for kind in types {
                 let verdict = match kind {
-                    // Type 0 is a gap: there was no record to process.
+                    // Type 0 is a gap: the client has found no record. But every acquired offset has one, so the
+                    // client has failed to decode it, and an accept would delete a job that has never run.
+                    0 if is_job => AcknowledgeType::Release(None),
                     0 | 1 => AcknowledgeType::Accept,
                     2 => AcknowledgeType::Release(None),
                     3 => AcknowledgeType::Reject,

@@ -224,12 +224,16 @@ async fn acknowledge<B: IoBackend>(
     let mut reply = ShareReply::default();
     let mut requested = Vec::new();
     let is_java = java::is_java_client(context);
+    let queue = context.view().topic(&request.group).filter(|own| own.settings.is_queue()).map(|own| own.id);
     for (named, acknowledgements) in &request.partitions {
         let part = reply.part(*named);
         if acknowledgements.is_empty() {
             continue;
         }
-        match (authorized_share_partition(context, api, *named), session.verdicts(acknowledgements)) {
+        match (
+            authorized_share_partition(context, api, *named),
+            session.verdicts(acknowledgements, queue == Some(named.0)),
+        ) {
             (Err(code), _) => part.acknowledged = KafkaError(code, None),
             (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
             (Ok((shard, raft_group)), Ok(verdicts)) => {

@@ -268,3 +268,20 @@ fn a_fetch_of_zero_bytes_acquires_nothing() {
         }
     });
 }
+
+/// Java's consumer reports the records of a batch that it cannot decompress as gaps.
+#[test]
+fn a_job_that_a_worker_reports_as_a_gap_is_delivered_again() {
+    const GAP: i8 = 0;
+    on_a_node(|fixture| async move {
+        fixture.create(1, &QUEUE).await;
+        fixture.produce(0, 2).await;
+        fixture.set_group("audit", EARLIEST).await;
+        for (group, again) in [("audit", vec![]), (TOPIC, vec![(0, 0, 0, 2)])] {
+            let mut member = fixture.member(group).await;
+            assert_eq!(member.acquire(9, 0).await, [(0, 0, 1, 1)]);
+            assert_eq!(member.acknowledge(0, 1, &[GAP, ACCEPT]).await, 0);
+            assert_eq!(member.acquire(9, 100).await, again);
+        }
+    });
+}
