@@ -130,6 +130,7 @@ impl<B: IoBackend> Connection<B> {
                 profile: profile.unwrap_or_else(|| ClientProfile::new(server.backend().now())),
                 throttle: Throttle::default(),
                 leader_hints: Default::default(),
+                departed_member: Default::default(),
                 server,
             },
             transport,

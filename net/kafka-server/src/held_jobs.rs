@@ -10,13 +10,17 @@ use std::time::Duration;
 
 /// A worker that has fetched or renewed this often since it got its jobs is not running them one after another.
 const POLLS_MAX: u8 = 20;
+/// A worker has stopped polling after this long without a fetch or a renewal.
+const POLLING_ENDS_AFTER: Duration = Duration::from_secs(5);
+/// A worker whose other connection lasts this long has not exited. It exceeds the age of the coordinator's facts.
+const OUTLIVES_AFTER: Duration = Duration::from_secs(8);
 
 /// The state of a session's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Link {
     Open,
-    /// The client has closed it for being idle, which does not mean that the worker has exited.
-    ClosedAsIdle,
+    /// The worker has outlived it, as when its client closes idle connections. Its exit would go unnoticed.
+    Outlived,
     Broken,
 }
 
@@ -31,6 +35,9 @@ pub(crate) struct HeldJobs {
     pub(crate) lock: Duration,
     /// The time that these jobs may need.
     pub(crate) time_max: Duration,
+    /// The worker has waited for them, so its application may have stopped polling. The jobs then stay in the
+    /// client's buffer until its next poll, which Kafka allows to take `max.poll.interval.ms`.
+    pub(crate) was_waiting: bool,
     pub(crate) link: Link,
     pub(crate) observed: Observed,
 }
@@ -42,54 +49,81 @@ pub(crate) struct Observed {
     /// The time until which its jobs from any node may last. These may wait behind those.
     needs_until: Mono,
     polls: u8,
+    polled_at: Mono,
+    /// Since when it has been seen connected elsewhere, with this connection broken and its group left.
+    outlives_since: Option<Mono>,
 }
 
 impl HeldJobs {
     pub(crate) fn liveness_request(&self, now: Mono) -> ShareMemberLiveness {
-        let needs_ms = self.sent_at.plus(self.time_max).since(now).as_millis() as u64;
-        ShareMemberLiveness { group: self.group.clone(), member: self.member.clone(), needs_ms }
+        ShareMemberLiveness {
+            group: self.group.clone(),
+            member: self.member.clone(),
+            needs_ms: self.sent_at.plus(self.own_time()).since(now).as_millis() as u64,
+            is_connected: false,
+        }
     }
 
-    pub(crate) fn record_poll(&mut self) {
+    pub(crate) fn record_poll(&mut self, now: Mono) {
         self.observed.polls = self.observed.polls.saturating_add(1);
+        self.observed.polled_at = now;
     }
 
-    /// Whether the worker renews these jobs, buffers them behind one that it renews, or has dropped them.
-    fn keeps_polling(&self) -> bool {
+    /// Whether the worker has renewed these jobs, buffered them behind one that it renews, or dropped them.
+    fn has_kept_polling(&self) -> bool {
         self.observed.polls >= POLLS_MAX
+    }
+
+    fn own_time(&self) -> Duration {
+        let may_be_away = self.was_waiting && !self.has_kept_polling();
+        self.time_max + if may_be_away { TIME_FOR_JOBS_MAX } else { Duration::ZERO }
     }
 
     /// Whether the fetch has lasted so long that the worker may hang.
     pub(crate) fn is_overdue(&self, now: Mono) -> bool {
-        now.since(self.sent_at) > TIME_FOR_JOBS_MAX.max(self.lock) && !self.keeps_polling()
+        now.since(self.sent_at) > TIME_FOR_JOBS_MAX.max(self.lock) && !self.has_kept_polling()
     }
 
     /// Notes the coordinator's response, and returns how long the worker counts as alive from now.
     ///
     /// A client leaves its group when a fetch outlasts its `max.poll.interval.ms`, but its application keeps
-    /// running the jobs. From then on, the connection is the only sign of life.
+    /// running the jobs. From then on, its connections are the only sign of life.
     pub(crate) fn record_status(&mut self, status: ShareMemberStatus, now: Mono) -> Duration {
+        use ShareMemberState::{Left, LeftButConnected, Unknown};
         let observed = &mut self.observed;
         if status.needs_ms > 0 {
             observed.needs_until = now.plus(Duration::from_millis(status.needs_ms)).max(observed.needs_until);
         }
-        // The coordinator soon forgets that a member has left.
-        if (&observed.state, &status.state) != (&ShareMemberState::Left, &ShareMemberState::Unknown) {
-            observed.state = status.state;
+        if self.link != Link::Broken || status.state != LeftButConnected {
+            observed.outlives_since = None;
+        } else if now.since(*observed.outlives_since.get_or_insert(now)) > OUTLIVES_AFTER {
+            self.link = Link::Outlived;
         }
+        observed.state = match (&observed.state, status.state) {
+            // The coordinator soon forgets that a member has left.
+            (Left, Unknown) | (_, LeftButConnected) => Left,
+            (_, state) => state,
+        };
         let alive_for = Duration::from_millis(status.alive_ms);
-        match observed.state == ShareMemberState::Left && self.link != Link::Broken {
-            true => alive_for.max(DISCONNECT_GRACE),
-            false => alive_for,
+        if observed.state == Left && self.link != Link::Broken {
+            alive_for.max(DISCONNECT_GRACE)
+        } else {
+            alive_for
         }
     }
 
-    /// The longest time from a job's delivery to the end of its lock.
-    pub(crate) fn held_max(&self, partition: RaftGroupId) -> Duration {
-        let Observed { state, needs_until, .. } = &self.observed;
-        let needed = self.time_max.max(needs_until.since(self.sent_at));
-        // A worker that has dropped the jobs may never acknowledge them, or request them again.
-        let may_have_dropped = self.keeps_polling() || (self.link != Link::Open && state.lacks(partition));
-        if may_have_dropped { needed.min(TIME_FOR_JOBS_MAX) } else { needed }
+    /// The longest time from a job's delivery, or from the end of the worker's renewals, to the end of its lock.
+    pub(crate) fn held_max(&self, partition: RaftGroupId, now: Mono) -> Duration {
+        let Observed { state, needs_until, polled_at, .. } = &self.observed;
+        let needed = self.own_time().max(needs_until.since(self.sent_at));
+        if self.has_kept_polling() && now.since(*polled_at) < POLLING_ENDS_AFTER {
+            // Unless it renews a job, it has dropped these. The limit leaves time to notice that the polls end.
+            needed.min(2 * self.lock.max(POLLING_ENDS_AFTER))
+        } else if self.link != Link::Open && state.lacks(partition) {
+            // It will never request them again.
+            needed.min(TIME_FOR_JOBS_MAX)
+        } else {
+            needed
+        }
     }
 }

@@ -10,6 +10,7 @@ mod budget;
 mod connection;
 mod consumer_counts;
 mod context;
+mod departed_member;
 mod failover;
 mod fetch_session;
 mod fetch_size;

@@ -65,7 +65,7 @@ impl<B: IoBackend> LockKeeper<B> {
 
     pub(crate) fn record_poll(&self, connection: u64) {
         if let Some(kept) = self.sessions.borrow_mut().get_mut(&connection) {
-            kept.jobs.record_poll();
+            kept.jobs.record_poll(self.backend.now());
         }
     }
 
@@ -113,7 +113,7 @@ impl<B: IoBackend> LockKeeper<B> {
                 raft_group,
                 connection,
                 by_ms: by.as_millis() as u64,
-                held_ms_max: jobs.held_max(raft_group).as_millis() as u64,
+                held_ms_max: jobs.held_max(raft_group, self.backend.now()).as_millis() as u64,
             };
             let result = self.router.call(shard, request).await;
             holds_locks |= result == Ok(true);

@@ -159,6 +159,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     async fn on_reader_stopped(self: &Rc<Self>) {
         self.pending_read.take();
+        self.context.departed_member.forget();
         let idle_for = self.backend().now().since(self.transport.last_active());
         for session in self.sessions.share.take().into_all() {
             end_share_session(&self.context, session, idle_for).await;

@@ -25,6 +25,8 @@ pub(crate) struct WorkerPace {
     renews: bool,
     /// The first fetch without a job since it last got one.
     idle_since: Option<Mono>,
+    /// The start of the first fetch since then.
+    waiting_since: Option<Mono>,
 }
 
 impl Default for WorkerPace {
@@ -36,6 +38,7 @@ impl Default for WorkerPace {
             finished: 0,
             renews: false,
             idle_since: None,
+            waiting_since: None,
         }
     }
 }
@@ -49,13 +52,18 @@ impl WorkerPace {
         }
     }
 
+    /// Returns the time since which the worker has been requesting jobs.
+    pub(crate) fn start_fetch(&mut self, now: Mono) -> Mono {
+        *self.waiting_since.get_or_insert(now)
+    }
+
     pub(crate) fn record_sent(&mut self, jobs: u64, lock: Duration, now: Mono) {
         // Jobs that were never acknowledged have lost their locks by now.
         if self.held == 0 || now.since(self.busy_since) > lock {
             (self.held, self.busy_since, self.finished) = (0, now, 0);
         }
         self.held += jobs;
-        self.idle_since = None;
+        (self.idle_since, self.waiting_since) = (None, None);
     }
 
     pub(crate) fn record_empty_fetch(&mut self, now: Mono) {

@@ -58,6 +58,8 @@ pub struct ShareMemberLiveness {
     pub member: String,
     /// For how many more milliseconds the member may need its locks on that node.
     pub needs_ms: u64,
+    /// The member has left, and that node still has the connection of its heartbeats. This counts as one.
+    pub is_connected: bool,
 }
 
 /// What the coordinator knows of a member.
@@ -80,6 +82,8 @@ pub enum ShareMemberState {
     Unknown,
     /// It has left within the last minute.
     Left,
+    /// It has left, but the connection of its heartbeats is open.
+    LeftButConnected,
     /// It is assigned all partitions.
     HasAll,
     /// It is assigned only these partitions.

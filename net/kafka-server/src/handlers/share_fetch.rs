@@ -300,6 +300,7 @@ async fn acquire<B: IoBackend>(
 ) {
     let Connection { context, sessions, .. } = connection;
     let is_new = refresh_group(context, &request.group, session).await;
+    let waiting_since = session.pace.start_fetch(context.server.backend().now());
     let mut by_shard = BTreeMap::<ShardId, Vec<RaftGroupId>>::new();
     let mut names = BTreeMap::new();
     for named in &session.partitions.clone() {
@@ -358,7 +359,7 @@ async fn acquire<B: IoBackend>(
     }
     add_to_reply(context, session, found, &names, reply);
     if is_ordered && has_jobs {
-        held_jobs::keep(context, request, session);
+        held_jobs::keep(context, request, session, context.server.backend().now().since(waiting_since));
     } else if is_ordered {
         session.pace.record_empty_fetch(context.server.backend().now());
     }

@@ -19,14 +19,24 @@ pub(super) struct Note {
     expires_at: Mono,
 }
 
-/// The notes by member. Member ids are unique across groups.
 #[derive(Debug, Default)]
-pub(super) struct LongFetches(BTreeMap<Member, Note>);
+pub(super) struct LongFetches {
+    /// Member ids are unique across groups.
+    notes: BTreeMap<Member, Note>,
+    /// Until when the members that have left but are connected count as alive, by group and id.
+    connected: BTreeMap<Box<str>, BTreeMap<Box<str>, Mono>>,
+}
 
 impl LongFetches {
     pub(super) fn record_leave(&mut self, id: &str, now: Mono) {
         if let Some(note) = self.note_of(id, now) {
             (note.has_left, note.expires_at) = (true, now.plus(KEPT_FOR));
+        }
+    }
+
+    pub(super) fn record_join(&mut self, id: &str) {
+        if let Some(note) = self.notes.get_mut(&Member::of_kafka_id(id)) {
+            note.has_left = false;
         }
     }
 
@@ -37,15 +47,30 @@ impl LongFetches {
         *note
     }
 
+    pub(super) fn record_connected(&mut self, group: &str, id: &str, alive_until: Mono, now: Mono) {
+        // A new coordinator has not seen it leave.
+        self.record_leave(id, now);
+        self.connected.entry(group.into()).or_default().insert(id.into(), alive_until);
+    }
+
+    /// The members of a group that have left but are connected, with the time until which each counts as alive.
+    pub(super) fn connected(&self, group: &str) -> Option<&BTreeMap<Box<str>, Mono>> {
+        self.connected.get(group)
+    }
+
     pub(super) fn sweep(&mut self, now: Mono) {
-        self.0.retain(|_, note| note.expires_at > now);
+        self.connected.retain(|_, members| {
+            members.retain(|_, alive_until| *alive_until > now);
+            !members.is_empty()
+        });
+        self.notes.retain(|_, note| note.expires_at > now);
     }
 
     fn note_of(&mut self, id: &str, now: Mono) -> Option<&mut Note> {
         let member = Member::of_kafka_id(id);
-        if self.0.len() >= NOTES_MAX {
-            return self.0.get_mut(&member);
+        if self.notes.len() >= NOTES_MAX {
+            return self.notes.get_mut(&member);
         }
-        Some(self.0.entry(member).or_insert(Note { expires_at: now.plus(KEPT_FOR), ..Note::default() }))
+        Some(self.notes.entry(member).or_insert(Note { expires_at: now.plus(KEPT_FOR), ..Note::default() }))
     }
 }

@@ -78,6 +78,11 @@ impl Member {
     }
 }
 
+fn connected_status(alive_until: Mono, now: Mono) -> ShareMemberStatus {
+    let alive_ms = alive_until.since(now).as_millis() as u64;
+    ShareMemberStatus { alive_ms, needs_ms: 0, state: ShareMemberState::LeftButConnected }
+}
+
 #[derive(Debug, Default)]
 struct Group {
     /// Grows whenever a member joins, leaves or changes its subscription.
@@ -140,6 +145,11 @@ pub struct ShareMembers {
 }
 
 impl ShareHeartbeat {
+    /// Whether the member leaves its group.
+    pub fn is_leave(&self) -> bool {
+        self.epoch == LEAVE_EPOCH
+    }
+
     /// Validates the heartbeat, and returns whether it is a join.
     ///
     /// # Errors
@@ -208,7 +218,7 @@ impl ShareMembers {
     ) -> Result<HeartbeatResponse> {
         let joins = request.is_join()?;
         let id = request.member.as_str();
-        if request.epoch == LEAVE_EPOCH {
+        if request.is_leave() {
             self.remove(&request.group, id, |changes| changes.left += 1);
             self.long_fetches.record_leave(id, now);
             return Ok(HeartbeatResponse {
@@ -217,6 +227,9 @@ impl ShareMembers {
                 heartbeat_interval_ms: 0,
                 assigned: None,
             });
+        }
+        if joins {
+            self.long_fetches.record_join(id);
         }
         let named = |error| in_group(&request.group, error);
         if !joins && request.epoch > self.member(request).ok_or_else(|| named(unknown_member()))?.epoch {
@@ -297,10 +310,17 @@ impl ShareMembers {
         now: Mono,
     ) -> ShareMemberStatus {
         let until = now.plus(Duration::from_millis(request.needs_ms).min(HELD_MAX));
-        let note = self.long_fetches.record_need(&request.member, until, now);
         let group = self.groups.get(request.group.as_str());
-        let status = match group.and_then(|group| group.members.get(request.member.as_str())) {
+        let member = group.and_then(|group| group.members.get(request.member.as_str()));
+        // A report can arrive after the member has rejoined.
+        if request.is_connected && member.is_none() {
+            self.long_fetches.record_connected(&request.group, &request.member, now.plus(ALIVE_MIN), now);
+        }
+        let note = self.long_fetches.record_need(&request.member, until, now);
+        let connected = self.long_fetches.connected(&request.group).and_then(|all| all.get(&*request.member));
+        let status = match member {
             Some(member) => member.status(topics.topic(&request.group).map(AsRef::as_ref), now),
+            None if let Some(alive_until) = connected => connected_status(*alive_until, now),
             None if note.has_left => {
                 ShareMemberStatus { state: ShareMemberState::Left, ..Default::default() }
             }
@@ -319,7 +339,10 @@ impl ShareMembers {
         let queue = topics.topic(group).map(AsRef::as_ref);
         let members = self.groups.get(group).into_iter().flat_map(|group| &group.members);
         let live = members.filter(|(_, member)| member.alive_until > now);
-        live.map(|(id, member)| (id.to_string(), member.status(queue, now))).collect()
+        let live = live.map(|(id, member)| (id.to_string(), member.status(queue, now)));
+        let connected = self.long_fetches.connected(group).into_iter().flatten();
+        // One that has just rejoined is listed twice, and the later entry counts.
+        connected.map(|(id, until)| (id.to_string(), connected_status(*until, now))).chain(live).collect()
     }
 
     /// Whether a group has members.

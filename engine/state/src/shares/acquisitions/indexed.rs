@@ -56,6 +56,9 @@ impl Acquisitions {
     fn replace_index(&mut self, order: JobOrder) {
         let new = (order != JobOrder::NONE).then(|| Box::new(JobIndex::new(order)));
         self.has_replicated_locks = false;
+        if order.by_key && !self.index.as_ref().is_some_and(|old| old.order.by_key) {
+            self.inherited.adopt_running(&self.slots);
+        }
         let Some(old) = std::mem::replace(&mut self.index, new) else { return };
         for (offset, job) in old.active().iter().filter(|(_, job)| job.phase != Phase::InFlight) {
             self.slots.insert(

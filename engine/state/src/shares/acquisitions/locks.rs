@@ -59,6 +59,8 @@ pub(super) struct InheritedLocks {
     holders: RangeMap<Offset, Holder>,
     /// The jobs that a Kafka worker has got again in a new session, until it renews or acknowledges them.
     unconfirmed: RangeSet<Offset>,
+    /// Some are from before the queue had its order, and so were not in the ledger.
+    has_adopted: bool,
 }
 
 impl InheritedLocks {
@@ -86,7 +88,19 @@ impl InheritedLocks {
                 holders.insert(range.clone(), holder);
             }
         }
-        InheritedLocks { holders, unconfirmed: RangeSet::new() }
+        InheritedLocks { holders, unconfirmed: RangeSet::new(), has_adopted: false }
+    }
+
+    /// Adds the locks from before a queue had its order. No lock keeper extends them, as after a leader change.
+    pub(super) fn adopt_running(&mut self, slots: &RangeMap<Offset, Slot>) {
+        for (range, slot) in slots.iter() {
+            if let Slot::Acquired { holder, .. } = slot
+                && !self.contains(range.start)
+            {
+                self.holders.insert(range.clone(), *holder);
+                self.has_adopted = true;
+            }
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -330,7 +344,9 @@ impl Acquisitions {
     /// proposed.
     pub fn resolve_earlier_locks(&self) -> Option<Vec<(Range<Offset>, RecordState)>> {
         let resolve = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
-            Slot::Acquired { holder, lock, deliveries, .. } if !self.inherited.contains(range.start) => {
+            Slot::Acquired { holder, lock, deliveries, .. }
+                if self.inherited.has_adopted || !self.inherited.contains(range.start) =>
+            {
                 Some((range.clone(), locked(holder, lock, deliveries)))
             }
             _ => None,

@@ -258,7 +258,7 @@ structs! {
     ResetShared { share starts }
     ShareHeartbeat { group member epoch client_id client_host topics }
     DescribeShareGroups { groups }
-    ShareMemberLiveness { group member needs_ms }
+    ShareMemberLiveness { group member needs_ms is_connected }
     ShareMemberStatus { alive_ms needs_ms state }
     ListLiveShareMembers { group }
     ShareGroupDescription { stored live is_partial }
@@ -295,8 +295,8 @@ one_of! {
         AcknowledgeType::Renew, AcknowledgeType::Return,;
     Start: rng => Start::Latest, Start::Earliest, Start::Ago(Sample::draw(rng)),;
     ShareMemberState: rng =>
-        ShareMemberState::Unknown, ShareMemberState::Left, ShareMemberState::HasAll,
-        ShareMemberState::HasOnly(Sample::draw(rng)),;
+        ShareMemberState::Unknown, ShareMemberState::Left, ShareMemberState::LeftButConnected,
+        ShareMemberState::HasAll, ShareMemberState::HasOnly(Sample::draw(rng)),;
     ShareChange: rng =>
         ShareChange::AddTopics(Sample::draw(rng)), ShareChange::RemoveTopics(Sample::draw(rng)),
         ShareChange::Settings(Sample::draw(rng)),;

@@ -35,14 +35,14 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
         warnings.extend(list("expiring_locks").next().map(|partition| {
             format!(
                 "locks keep expiring in {queue}/{partition}, so a job can run again after the next one with its \
-                 key; raise queue.lock.ms above the longest job, lower the workers' max.poll.records, or find the \
-                 worker that keeps failing"
+                 key; raise queue.lock.ms above the longest job or pause between polls, lower the workers' \
+                 max.poll.records, or find the worker that keeps failing"
             )
         }));
         warnings.extend(list("long_fetches").next().map(|partition| {
             format!(
                 "a Kafka worker has held jobs of {queue}/{partition} for over five minutes, and their keys wait; \
-                 the leader's log names it. If it hangs, restart it. If the keys still wait then, restart the \
+                 the node that sent them logs its address. If it hangs, restart it. If the keys still wait then, restart the \
                  leader or move its leaderships with `flumen cluster maintenance NODE`"
             )
         }));

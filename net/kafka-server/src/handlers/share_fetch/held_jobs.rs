@@ -11,15 +11,18 @@ use flumen_kafka::share::ShareRequest;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// An application's poll is assumed to wait at least this long for jobs.
+const POLL_TIMEOUT_MIN: Duration = Duration::from_millis(50);
 /// Java's clients close a connection that has been idle for their `connections.max.idle.ms`, nine minutes by
 /// default. The node's count can start a little later.
 const JAVA_CLOSES_AFTER: Duration = Duration::from_secs(535);
 
-/// The session has got jobs.
+/// The session has got jobs, after `waited` without any.
 pub(super) fn keep<B: IoBackend>(
     context: &RequestContext<B>,
     request: &ShareRequest,
     session: &mut ShareSession,
+    waited: Duration,
 ) {
     let lock = session.lock();
     let jobs = HeldJobs {
@@ -30,6 +33,7 @@ pub(super) fn keep<B: IoBackend>(
         sent_at: context.server.backend().now(),
         lock,
         time_max: session.pace.time_for_jobs(lock, brokers_in_parallel(context, &request.group)),
+        was_waiting: waited >= POLL_TIMEOUT_MIN,
         link: Link::Open,
         observed: Observed::default(),
     };
@@ -65,7 +69,7 @@ pub(super) fn keep_after_disconnect<B: IoBackend>(
         jobs.time_max = jobs.time_max.max(TIME_FOR_JOBS_MAX);
     }
     let is_idle = is_java_client(context) && idle_for >= JAVA_CLOSES_AFTER;
-    jobs.link = if is_idle { Link::ClosedAsIdle } else { Link::Broken };
+    jobs.link = if is_idle { Link::Outlived } else { Link::Broken };
     keeper.keep(session.holder.connection, jobs, Duration::ZERO);
 }
 

@@ -230,3 +230,26 @@ fn a_member_keeps_its_jobs_from_an_earlier_leader_beyond_five_minutes_only_while
         });
     }
 }
+
+#[test]
+fn a_member_that_leaves_after_a_change_of_the_leader_keeps_its_jobs_while_it_stays_connected() {
+    on_three(31, move |three| async move {
+        let mut member = busy_member(&three).await;
+        let leader = three.leader(TOPIC).await;
+        let survivor = others(leader)[0];
+        three.kill(leader);
+        member.client = three.client(survivor).await;
+        for second in 0..100 {
+            three.backend.sleep(SECOND).await;
+            match second {
+                ..20 => member.join(TOPIC).await,
+                20 => drop(member.heartbeat(-1).await),
+                _ => drop(member.client.topic(TOPIC).await),
+            }
+        }
+        assert!(!has_free_job(&three, survivor).await);
+        drop(member);
+        three.backend.sleep(7 * SECOND).await;
+        assert!(has_free_job(&three, survivor).await);
+    });
+}

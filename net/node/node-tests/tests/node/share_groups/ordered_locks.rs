@@ -121,7 +121,7 @@ fn a_member_that_has_dropped_a_job_after_a_reconnect_gets_it_once_more_when_its_
         send_heartbeats(&fixture, &member, epoch, 3).await;
         assert!(!has_free_job(&fixture).await);
         assert_eq!(member.acquire(500, 0).await, [(0, 0, 0, 1)]);
-        send_heartbeats(&fixture, &member, epoch, 11).await;
+        send_heartbeats(&fixture, &member, epoch, 311).await;
         assert!(has_free_job(&fixture).await);
     });
 }
@@ -231,17 +231,16 @@ fn a_member_that_has_left_and_rejoined_needs_heartbeats_again() {
 }
 
 #[test]
-fn a_member_that_keeps_fetching_without_acknowledging_loses_its_jobs_after_five_minutes() {
+fn a_member_that_keeps_fetching_without_acknowledging_loses_its_jobs_after_two_lock_times() {
     on_a_node(|fixture| async move {
         let mut member = late_member(&fixture, true).await;
-        for _ in 0..260 {
+        let mut seconds = 30;
+        while member.acquire(500, 0).await.is_empty() {
             wait(&fixture, 1).await;
             member.join(TOPIC).await;
-            assert_eq!(member.acquire(500, 0).await, []);
+            seconds += 1;
         }
-        assert!(!has_free_job(&fixture).await);
-        wait(&fixture, 15).await;
-        assert!(has_free_job(&fixture).await);
+        assert!((118..125).contains(&seconds), "{seconds}");
     });
 }
 
@@ -255,5 +254,61 @@ fn a_member_that_has_once_renewed_a_job_also_has_one_lock_time_for_each_of_its_j
         assert_eq!(member.acquire(500, 100).await, [(0, 5, 8, 1)]);
         send_heartbeats(&fixture, &member, epoch, 39).await;
         assert!(!has_free_job(&fixture).await);
+    });
+}
+
+#[test]
+fn a_job_that_arrives_while_a_member_waits_stays_locked_until_its_next_poll_is_overdue() {
+    on_a_node(|fixture| async move {
+        fixture.create(1, &[QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")]).await;
+        let mut member = fixture.member(TOPIC).await;
+        let epoch = member.heartbeat(0).await.member_epoch;
+        assert_eq!(member.acquire(500, 500).await, []);
+        fixture.produce(0, 1).await;
+        assert_eq!(member.acquire(500, 500).await, [(0, 0, 0, 1)]);
+        send_heartbeats(&fixture, &member, epoch, 305).await;
+        assert!(!has_free_job(&fixture).await);
+        send_heartbeats(&fixture, &member, epoch, 7).await;
+        assert!(has_free_job(&fixture).await);
+    });
+}
+
+#[test]
+fn a_member_that_outlives_its_fetch_connection_keeps_its_jobs_after_it_has_left() {
+    for (outlives, keeps_jobs) in [(15, true), (0, false)] {
+        on_a_node(move |fixture| async move {
+            let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
+            fixture.create(1, &settings).await;
+            fixture.produce(0, 21).await;
+            let mut member = fixture.member(TOPIC).await;
+            let epoch = member.heartbeat(0).await.member_epoch;
+            member.take_sixteen_jobs().await;
+            member.client = KafkaClient::connect(&fixture.backend).await;
+            send_heartbeats(&fixture, &member, epoch, 20).await;
+            member.heartbeat(-1).await;
+            for _ in 0..outlives {
+                fixture.sleep_ms(1000).await;
+                member.client.topic(TOPIC).await;
+                fixture.admin.topic(TOPIC).await;
+            }
+            drop(member);
+            wait(&fixture, if keeps_jobs { 100 } else { 7 }).await;
+            assert_eq!(has_free_job(&fixture).await, !keeps_jobs);
+        });
+    }
+}
+
+#[test]
+fn a_member_keeps_the_jobs_that_it_got_before_the_queue_had_an_order() {
+    on_a_node(|fixture| async move {
+        fixture.create(1, &[QUEUE[0], QUEUE[1], ("queue.lock.ms", "10000")]).await;
+        fixture.produce(0, 4).await;
+        let mut member = fixture.member(TOPIC).await;
+        let epoch = member.heartbeat(0).await.member_epoch;
+        assert_eq!(member.acquire(500, 100).await, [(0, 0, 3, 1)]);
+        fixture.set_topic(("queue.order", "key")).await;
+        send_heartbeats(&fixture, &member, epoch, 35).await;
+        assert!(!has_free_job(&fixture).await);
+        assert_eq!(member.acknowledge(0, 3, &[ACCEPT]).await, 0);
     });
 }

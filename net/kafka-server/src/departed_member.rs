@@ -1,0 +1,49 @@
+//! The reports for a worker of an ordered queue that has left its group, but keeps the connection of its
+//! heartbeats. Its client has exceeded `max.poll.interval.ms`, and its application still runs a fetch. The reports
+//! replace its heartbeats, so that it keeps its locks after a broken connection or a change of the leader.
+
+use crate::context::RequestContext;
+use flumen_engine::groups::{ShareHeartbeat, ShareMemberLiveness};
+use flumen_io::IoBackend;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The member that has left over a connection. Its reports end when this is dropped or replaced.
+#[derive(Default)]
+pub(crate) struct DepartedMember(Cell<Option<Rc<()>>>);
+
+impl DepartedMember {
+    /// Starts the reports after a heartbeat that leaves, and ends them after any other.
+    pub(crate) fn on_heartbeat<B: IoBackend>(&self, context: &RequestContext<B>, heartbeat: &ShareHeartbeat) {
+        self.forget();
+        let is_ordered =
+            || context.view().topic(&heartbeat.group).is_some_and(|own| own.settings.orders_by_key());
+        if !heartbeat.is_leave() || !is_ordered() {
+            return;
+        }
+        let report = ShareMemberLiveness {
+            group: heartbeat.group.clone(),
+            member: heartbeat.member.clone(),
+            needs_ms: 0,
+            is_connected: true,
+        };
+        let token = Rc::new(());
+        let connection = Rc::downgrade(&token);
+        self.0.set(Some(token));
+        let (backend, router) = (context.server.backend().clone(), context.router().clone());
+        drop(context.server.backend().spawn(async move {
+            while connection.strong_count() > 0 {
+                // After a failure, the next report reaches the new coordinator.
+                let _ = router.call_coordinator(report.clone()).await;
+                backend.sleep(INTERVAL).await;
+            }
+        }));
+    }
+
+    pub(crate) fn forget(&self) {
+        self.0.take();
+    }
+}
