@@ -84,6 +84,11 @@ impl HeldJobs {
         now.since(self.sent_at) > TIME_FOR_JOBS_MAX.max(self.lock) && !self.has_kept_polling()
     }
 
+    /// Whether the worker may still run these jobs, although they are older than their lock.
+    pub(crate) fn has_outlasted_lock(&self, now: Mono) -> bool {
+        self.link == Link::Open && now.since(self.sent_at) >= self.lock && !self.has_kept_polling()
+    }
+
     /// Notes the coordinator's response, and returns how long the worker counts as alive from now.
     ///
     /// A client leaves its group when a fetch outlasts its `max.poll.interval.ms`, but its application keeps

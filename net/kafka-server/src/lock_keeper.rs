@@ -122,6 +122,8 @@ impl<B: IoBackend> LockKeeper<B> {
         let has_ended = self.with_session(connection, due, |kept| {
             if holds_locks {
                 kept.log_if_long(now);
+            } else if !has_failed && !by.is_zero() {
+                kept.log_if_expired(now);
             }
             kept.failures = if has_failed && !holds_locks { kept.failures + 1 } else { 0 };
             !holds_locks && (!has_failed || kept.failures >= FAILURES_MAX)
@@ -153,8 +155,22 @@ impl Kept {
                 queue = ?group,
                 ?member,
                 %peer,
-                "a Kafka worker has held the jobs of one fetch for over five minutes, and their keys wait; restart it \
-                 if it hangs, or lower its max.poll.records"
+                "a Kafka worker has held the jobs of one fetch for over five minutes, and their keys wait; \
+                 restart it if it hangs, or lower its max.poll.records"
+            );
+        }
+    }
+
+    /// The status warns only of repeated expiries, but a single one can reorder a key if its worker is alive.
+    fn log_if_expired(&self, now: Mono) {
+        let HeldJobs { group, member, peer, .. } = &self.jobs;
+        if self.jobs.has_outlasted_lock(now) {
+            tracing::warn!(
+                queue = ?group,
+                ?member,
+                %peer,
+                "the locks of a live Kafka worker have expired, so it may run their jobs after later ones; \
+                 raise queue.lock.ms above its longest job or pause between polls"
             );
         }
     }

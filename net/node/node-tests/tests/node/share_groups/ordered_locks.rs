@@ -1,7 +1,7 @@
 //! Tests of the locks that a node extends for a Kafka worker of an ordered queue.
 
-use crate::common::NativeClient;
 use crate::common::kafka::KafkaClient;
+use crate::common::{NativeClient, log};
 use crate::share_groups::fixture::*;
 use flumen_io::mem::MemWorld;
 use flumen_wire::StatusRequest;
@@ -310,5 +310,19 @@ fn a_member_keeps_the_jobs_that_it_got_before_the_queue_had_an_order() {
         send_heartbeats(&fixture, &member, epoch, 35).await;
         assert!(!has_free_job(&fixture).await);
         assert_eq!(member.acknowledge(0, 3, &[ACCEPT]).await, 0);
+    });
+}
+
+#[test]
+fn the_node_logs_that_the_locks_of_a_live_member_have_expired() {
+    log::capture();
+    on_a_node(|fixture| async move {
+        let (member, epoch) = member_with_four_jobs(&fixture).await;
+        let count =
+            || log::take().iter().filter(|line| line.get("message").contains("live Kafka worker")).count();
+        send_heartbeats(&fixture, &member, epoch, 39).await;
+        assert_eq!(count(), 0);
+        send_heartbeats(&fixture, &member, epoch, 5).await;
+        assert_eq!(count(), 1);
     });
 }
