@@ -157,10 +157,15 @@ impl<B: IoBackend> SharePartitions<B> {
         Ok(())
     }
 
-    /// Waits until the journal has capacity for a command. Does not wait on a full disk, which only
+    /// Whether a command must wait for capacity in the journal. It does not wait on a full disk, which only
     /// acknowledgements can free.
+    pub fn must_wait_to_acknowledge(&self) -> bool {
+        !self.shard.admits(0) && !self.shard.log.is_full() && !self.shard.is_closing()
+    }
+
+    /// Waits for as long as [`Self::must_wait_to_acknowledge`].
     pub async fn wait_to_acknowledge(&self) {
-        while !self.shard.admits(0) && !self.shard.log.is_full() && !self.shard.is_closing() {
+        while self.must_wait_to_acknowledge() {
             let _ =
                 timeout(&self.shard.backend, DISK_CHECK_INTERVAL, self.shard.log.wait_for_capacity()).await;
         }
@@ -340,6 +345,23 @@ impl<B: IoBackend> SharePartitions<B> {
         member: Member,
         acknowledgements: &[(Range<Offset>, AcknowledgeType)],
     ) -> Result<()> {
+        let Some(commit) = self.propose_acknowledgements(partition, share, member, acknowledgements)? else {
+            return Ok(());
+        };
+        self.await_commit(partition, commit).await
+    }
+
+    /// Starts [`Self::acknowledge`], and returns the commit for [`Self::await_commit`]. Renewals need none.
+    ///
+    /// # Errors
+    /// As [`Self::acknowledge`].
+    pub fn propose_acknowledgements(
+        &self,
+        partition: &Partition<B>,
+        share: &str,
+        member: Member,
+        acknowledgements: &[(Range<Offset>, AcknowledgeType)],
+    ) -> Result<Option<Receiver<Result<()>>>> {
         check_acknowledgements(acknowledgements)?;
         let now = self.delivery_time();
         let resolved = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
@@ -350,11 +372,13 @@ impl<B: IoBackend> SharePartitions<B> {
             .flatten()
             .map_err(|error| partition.named(error))?;
         if acknowledgements.iter().all(|(_, ack_type)| *ack_type == AcknowledgeType::Renew) {
-            return Ok(());
+            return Ok(None);
         }
-        // Without new states, this still waits for earlier acknowledgements to commit.
+        // Without new states, the commit still waits for earlier acknowledgements.
         self.schedule(partition.raft_group());
-        self.await_commit(partition, partition.propose_states(share, states)?).await
+        let commit = partition.propose_states(share, states)?;
+        self.shard.mark_dirty(partition);
+        Ok(Some(commit))
     }
 
     /// Whether a connection's end leaves its locks in place. A node that shuts down closes the connections of

@@ -39,7 +39,11 @@ impl<B: IoBackend> SharePartitions<B> {
         Now { mono: self.shard.backend.now(), wall: self.shard.time.corrected_time() }
     }
 
-    pub(super) async fn await_commit(
+    /// Writes the proposed commands, and waits for the commit of one.
+    ///
+    /// # Errors
+    /// Those of a produce.
+    pub async fn await_commit(
         &self,
         partition: &Rc<Partition<B>>,
         receiver: Receiver<Result<()>>,

@@ -4,7 +4,7 @@
 //! in a buffer until the job has ended. The application can neither run nor renew the buffered jobs. So a session
 //! gets no jobs while it holds some, and its renewals are announced to the leaders of the other partitions.
 
-use flumen_engine::shares::{AcknowledgeType, OffsetRanges};
+use flumen_engine::shares::OffsetRanges;
 use flumen_io::Mono;
 use flumen_kafka::share::SharePartition;
 use flumen_model::Offset;
@@ -52,27 +52,17 @@ impl JavaWorker {
         self.held.clear();
     }
 
-    /// Notes the outcome of an acknowledgement. The client keeps only a job that it has renewed successfully.
-    pub(crate) fn record_acknowledged(
-        &mut self,
-        partition: SharePartition,
-        (first, end, verdict): (Offset, Offset, AcknowledgeType),
-        is_refused: bool,
-        lock: Duration,
-        now: Mono,
-    ) -> Option<Renewal> {
-        if verdict == AcknowledgeType::Renew && !is_refused {
-            return self.announce(partition, first, lock, now);
-        }
-        let held = self.held.get_mut(&partition)?;
-        held.remove(first..end);
+    /// Notes that the client no longer has some jobs. It keeps only a job that it has renewed successfully.
+    pub(crate) fn record_ended(&mut self, partition: SharePartition, jobs: Range<Offset>) {
+        let Some(held) = self.held.get_mut(&partition) else { return };
+        held.remove(jobs);
         if held.is_empty() {
             self.held.remove(&partition);
         }
-        None
     }
 
-    fn announce(
+    /// Notes a successful renewal, and returns it if its announcement is due.
+    pub(crate) fn record_renewed(
         &mut self,
         partition: SharePartition,
         job: Offset,

@@ -13,6 +13,8 @@ const LOCK_DIVISOR: u32 = 4;
 const GROWTH: u64 = 4;
 /// A worker that has found no job for this long starts small again, because the next jobs may be of another kind.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// A worker has a backlog after this many fetches in a row that have got all the jobs that they requested.
+const BACKLOG_AFTER: u8 = 8;
 
 /// The measured pace of one share session.
 #[derive(Debug)]
@@ -23,6 +25,7 @@ pub(crate) struct WorkerPace {
     busy_since: Mono,
     finished: u64,
     renews: bool,
+    full_fetches: u8,
     /// The first fetch without a job since it last got one.
     idle_since: Option<Mono>,
     /// The start of the first fetch since then.
@@ -37,6 +40,7 @@ impl Default for WorkerPace {
             busy_since: Mono::default(),
             finished: 0,
             renews: false,
+            full_fetches: 0,
             idle_since: None,
             waiting_since: None,
         }
@@ -66,8 +70,10 @@ impl WorkerPace {
         (self.idle_since, self.waiting_since) = (None, None);
     }
 
-    pub(crate) fn record_empty_fetch(&mut self, now: Mono) {
-        if now.since(*self.idle_since.get_or_insert(now)) >= IDLE_AFTER {
+    /// Notes the number of jobs that a fetch has got in all partitions.
+    pub(crate) fn record_fetch(&mut self, jobs: u64, requested: u32, now: Mono) {
+        self.full_fetches = if jobs >= requested.into() { self.full_fetches.saturating_add(1) } else { 0 };
+        if jobs == 0 && now.since(*self.idle_since.get_or_insert(now)) >= IDLE_AFTER {
             self.allowed = 1;
         }
     }
@@ -82,6 +88,11 @@ impl WorkerPace {
         let per_job = now.since(self.busy_since).as_nanos() / u128::from(self.finished);
         let fitting = ((lock / LOCK_DIVISOR).as_nanos() / per_job.max(1)) as u64;
         self.allowed = fitting.min(self.allowed.max(GROWTH * self.finished));
+    }
+
+    /// Whether the next fetch will probably be full even without the successors of the worker's last jobs.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.full_fetches >= BACKLOG_AFTER
     }
 
     pub(crate) fn holds_jobs(&self) -> bool {
@@ -133,14 +144,26 @@ mod tests {
     }
 
     #[test]
+    fn a_backlog_starts_with_several_full_fetches_and_ends_with_a_short_one() {
+        let mut pace = WorkerPace::default();
+        for _ in 0..BACKLOG_AFTER {
+            assert!(!pace.has_backlog());
+            pace.record_fetch(500, 500, Mono(0));
+        }
+        assert!(pace.has_backlog());
+        pace.record_fetch(499, 500, Mono(0));
+        assert!(!pace.has_backlog());
+    }
+
+    #[test]
     fn a_worker_that_has_been_idle_starts_with_one_job_again() {
         let mut pace = WorkerPace::default();
         pace.record_sent(200, LOCK, Mono(0));
         pace.record_finished(200, LOCK, Mono(1));
-        pace.record_empty_fetch(Mono(2));
+        pace.record_fetch(0, 500, Mono(2));
         assert_eq!(pace.limit(500), 500);
         let later = Mono(0).plus(Duration::from_secs(2));
-        pace.record_empty_fetch(later);
+        pace.record_fetch(0, 500, later);
         assert_eq!(pace.limit(500), 1);
         pace.record_sent(1, LOCK, later);
         pace.record_finished(1, LOCK, later);

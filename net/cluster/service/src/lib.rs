@@ -26,6 +26,7 @@ mod share;
 mod tiering;
 mod transaction_coordinator;
 mod transactions;
+mod waiting_members;
 mod watches;
 
 pub use service::ShardService;

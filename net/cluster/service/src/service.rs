@@ -6,6 +6,7 @@ use crate::appender::Appender;
 use crate::fetch_waiter::FetchWaiter;
 use crate::read_ahead::ReadAhead;
 use crate::transaction_coordinator::TransactionCoordinator;
+use crate::waiting_members::WaitingMembers;
 use crate::watches::Watches;
 use flumen_controller::ControllerService;
 use flumen_engine::{Partition, Shard};
@@ -26,6 +27,7 @@ pub struct ShardService<B: IoBackend> {
     /// Long-polling fetches and acquire requests.
     pub(crate) fetches: RefCell<BTreeMap<FetchId, Rc<FetchWaiter>>>,
     pub(crate) spare_waiter: Cell<Option<Rc<FetchWaiter>>>,
+    pub(crate) waiting_members: WaitingMembers,
     pub(crate) watches: Watches<B>,
     pub(crate) read_ahead: ReadAhead<B>,
     /// Handles the requests for the controller; shard 0 only.
@@ -52,6 +54,7 @@ impl<B: IoBackend> ShardService<B> {
             router: Rc::downgrade(router),
             fetches: RefCell::default(),
             spare_waiter: Cell::new(None),
+            waiting_members: WaitingMembers::default(),
             watches: Watches::new(),
             controller,
             mirrors,

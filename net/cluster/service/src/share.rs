@@ -7,6 +7,7 @@ use flumen_engine::groups::{
     AlterGroupSettings, AnyGroupRequest, DeleteGroups, DescribeShareGroups, ShareGroup,
 };
 use flumen_engine::metadata::Command;
+use flumen_engine::oneshot::Receiver;
 use flumen_engine::shares::{AcknowledgeType, Share};
 use flumen_engine::{Feature, Partition};
 use flumen_io::IoBackend;
@@ -22,12 +23,19 @@ use std::time::Duration;
 /// The number of partitions for which one request has a command in flight. They share journal writes.
 const CONCURRENCY_MAX: usize = 256;
 
+type PendingCommit<B> = (Rc<Partition<B>>, Receiver<Result<()>>);
+
 impl<B: IoBackend> ShardService<B> {
     pub(crate) fn acquire_shared(
         self: Rc<Self>,
         request: AcquireShared,
     ) -> impl Future<Output = Result<AcquireOutcome>> + 'static {
-        let AcquireShared { share, acquire, whole_batches } = request;
+        let AcquireShared { share, mut acquire, whole_batches } = request;
+        // It could get the jobs again that it has just accepted, so it gets none.
+        if self.waiting_members.contains(acquire.holder.member) {
+            acquire.raft_groups.clear();
+            acquire.wait = Duration::ZERO;
+        }
         self.acquire_as(AcquireMode::Shared { share, whole_batches }, acquire)
     }
 
@@ -61,24 +69,49 @@ impl<B: IoBackend> ShardService<B> {
         }
     }
 
-    pub(crate) async fn acknowledge_shared(self: Rc<Self>, request: AcknowledgeShared) -> Result<()> {
+    /// The member's next [`AcquireShared`] may arrive before the response, so that its locks share the write of
+    /// these acknowledgements. It must not get their jobs again, so they are either proposed when this returns, or
+    /// registered as waiting.
+    pub(crate) fn acknowledge_shared(
+        self: Rc<Self>,
+        request: AcknowledgeShared,
+    ) -> impl Future<Output = Result<()>> + 'static {
+        let must_wait = self.shard.jobs().shares.must_wait_to_acknowledge();
+        let registration = must_wait.then(|| self.waiting_members.register(request.acknowledge.member));
+        let proposed = (!must_wait).then(|| self.propose_acknowledgements(&request));
+        async move {
+            let shares = &self.shard.jobs().shares;
+            let proposed = match proposed {
+                Some(proposed) => proposed,
+                None => {
+                    shares.wait_to_acknowledge().await;
+                    self.propose_acknowledgements(&request)
+                }
+            };
+            drop(registration);
+            let Some((partition, commit)) = proposed? else { return Ok(()) };
+            shares.await_commit(&partition, commit).await
+        }
+    }
+
+    fn propose_acknowledgements(&self, request: &AcknowledgeShared) -> Result<Option<PendingCommit<B>>> {
         let AcknowledgeShared { share, acknowledge } = request;
         let shares = &self.shard.jobs().shares;
-        shares.wait_to_acknowledge().await;
         let partition = self.partition(acknowledge.raft_group, None)?;
         let (member, acknowledgements) = (acknowledge.member, acknowledge.ranges());
-        let held = shares.check_acquired(&partition, &share, member, &acknowledgements);
+        let held = shares.check_acquired(&partition, share, member, &acknowledgements);
         if !held.as_ref().is_err_and(|error| error.code == Code::InvalidRequest) {
             for (jobs, kind) in &acknowledgements {
                 if held.is_err() {
-                    shares.record_refusal(&partition, &share, member, jobs);
+                    shares.record_refusal(&partition, share, member, jobs);
                 } else if *kind == AcknowledgeType::Renew {
-                    shares.record_renewal(&partition, &share, member, jobs);
+                    shares.record_renewal(&partition, share, member, jobs);
                 }
             }
         }
         held?;
-        shares.acknowledge(&partition, &share, member, &acknowledgements).await
+        let commit = shares.propose_acknowledgements(&partition, share, member, &acknowledgements)?;
+        Ok(commit.map(|commit| (partition, commit)))
     }
 
     pub(crate) async fn close_share_session(self: Rc<Self>, request: CloseShareSession) -> Result<()> {

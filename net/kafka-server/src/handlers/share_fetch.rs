@@ -1,6 +1,7 @@
-//! ShareFetch and ShareAcknowledge. A member's acknowledgements are made durable before it acquires more
+//! ShareFetch and ShareAcknowledge. A member's acknowledgements are durable before it gets more
 //! records. The partitions hold all delivery state, as they do for native queue workers.
 
+mod acknowledgements;
 mod added;
 mod held_jobs;
 pub(super) mod isolation;
@@ -15,12 +16,13 @@ use crate::connection::Connection;
 use crate::context::RequestContext;
 use crate::sessions::Sessions;
 use crate::share_session::{FINAL_EPOCH, ShareSession};
+use acknowledgements::PendingAcknowledgements;
 use bytes::Bytes;
 use flumen_access::Resource;
 use flumen_engine::activity::Traffic;
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::metadata::Topic;
-use flumen_engine::shares::{AcknowledgeType, Member, Rules, Share};
+use flumen_engine::shares::{Member, Rules, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::share::{KafkaError, SharePartition, ShareReply, ShareRequest};
@@ -28,8 +30,8 @@ use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::security::{Operation, QuotaKind};
 use flumen_model::{RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use flumen_rpc::{
-    Acknowledge, AcknowledgeShared, AcquireOutcome, AcquiredRecords, CloseShareSession, LeaveQueue,
-    REFUSED_WAIT, ShareAcquireParams, single_result,
+    AcquireOutcome, AcquiredRecords, CloseShareSession, LeaveQueue, REFUSED_WAIT, ShareAcquireParams,
+    single_result,
 };
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -92,16 +94,18 @@ async fn in_session<B: IoBackend>(
         backend.sleep(wait_of(&request)).await;
         return Err(codes::SHARE_SESSION_LIMIT_REACHED);
     }
-    let mut reply = acknowledge(context, api, &request, &mut session).await;
+    let mut reply = ShareReply::default();
+    let mut pending = PendingAcknowledgements::send(context, api, &request, &mut session, &mut reply).await;
     if !session.pace.holds_jobs() && !session.java.holds_jobs() {
         held_jobs::forget(context, &mut session);
     }
+    if request.records_max > 0 && request.epoch != FINAL_EPOCH {
+        fetch(connection, &request, &mut session, &mut pending, &mut reply).await;
+    }
+    pending.finish(context, &request.group, &mut session, &mut reply).await;
     if request.epoch == FINAL_EPOCH {
         close_share_session(context, session).await;
         return Ok(reply);
-    }
-    if request.records_max > 0 {
-        fetch(connection, &request, &mut session, &mut reply).await;
     }
     reply.lock_ms = session.lock_ms;
     if context.access.version() != rights {
@@ -214,67 +218,12 @@ fn authorized_share_partition<B: IoBackend>(
     Ok((context.shard_of(partition)?, partition.raft_group))
 }
 
-/// Acknowledges all partitions concurrently, so that they share a journal write.
-async fn acknowledge<B: IoBackend>(
-    context: &RequestContext<B>,
-    api: Api,
-    request: &ShareRequest,
-    session: &mut ShareSession,
-) -> ShareReply {
-    let mut reply = ShareReply::default();
-    let mut requested = Vec::new();
-    let is_java = java::is_java_client(context);
-    let queue = context.view().topic(&request.group).filter(|own| own.settings.is_queue()).map(|own| own.id);
-    for (named, acknowledgements) in &request.partitions {
-        let part = reply.part(*named);
-        if acknowledgements.is_empty() {
-            continue;
-        }
-        match (
-            authorized_share_partition(context, api, *named),
-            session.verdicts(acknowledgements, queue == Some(named.0)),
-        ) {
-            (Err(code), _) => part.acknowledged = KafkaError(code, None),
-            (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
-            (Ok((shard, raft_group)), Ok(verdicts)) => {
-                session.record_verdicts(&verdicts, context.server.backend().now());
-                if verdicts.iter().any(|(_, _, verdict)| *verdict == AcknowledgeType::Renew) {
-                    held_jobs::record_poll(context, session);
-                }
-                let java_verdicts = if is_java { verdicts.clone() } else { Vec::new() };
-                let acknowledge =
-                    Acknowledge { raft_group, member: session.holder.member, acknowledgements: verdicts };
-                let acknowledge = AcknowledgeShared { share: request.group.as_str().into(), acknowledge };
-                requested.push((
-                    *named,
-                    java_verdicts,
-                    context.server.backend().spawn(context.router().call(shard, acknowledge)),
-                ));
-            }
-        }
-    }
-    for (named, java_verdicts, acknowledged) in requested {
-        let result = acknowledged.await;
-        let (lock, now) = (session.lock(), context.server.backend().now());
-        for verdict in java_verdicts {
-            if let Some(renewal) =
-                session.java.record_acknowledged(named, verdict, result.is_err(), lock, now)
-            {
-                java::announce(context, &request.group, session, renewal);
-            }
-        }
-        if let Err(error) = result {
-            reply.part(named).acknowledged = refusal(Api::ShareAcknowledge, &error);
-        }
-    }
-    reply
-}
-
 /// Acquires records, unless the member cannot get any now.
 async fn fetch<B: IoBackend>(
     connection: &Connection<B>,
     request: &ShareRequest,
     session: &mut ShareSession,
+    pending: &mut PendingAcknowledgements,
     reply: &mut ShareReply,
 ) {
     let context = &connection.context;
@@ -288,7 +237,7 @@ async fn fetch<B: IoBackend>(
     } else if let Some(throttle_ms) = context.throttle_before_fetch() {
         reply.throttle_ms = throttle_ms;
     } else {
-        acquire(connection, request, session, reply).await;
+        acquire(connection, request, session, pending, reply).await;
     }
 }
 
@@ -296,6 +245,7 @@ async fn acquire<B: IoBackend>(
     connection: &Connection<B>,
     request: &ShareRequest,
     session: &mut ShareSession,
+    pending: &mut PendingAcknowledgements,
     reply: &mut ShareReply,
 ) {
     let Connection { context, sessions, .. } = connection;
@@ -342,7 +292,15 @@ async fn acquire<B: IoBackend>(
     let wait =
         if is_whole { isolation::limit_wait(context, session, wait_of(request)) } else { Duration::ZERO };
     let wait = if is_ordered { unsent::limit_ordered_wait(session, wait) } else { wait };
-    let mut found = other_leaders::acquire(context, session, &acquire_request, wait).await;
+    let mut found = AcquireOutcome::default();
+    if !pending.is_empty() {
+        found = context.router().acquire_shared(&acquire_request, Duration::ZERO).await;
+    }
+    if found.acquired.is_empty() {
+        // The successors of the accepted jobs become ready with this commit.
+        pending.finish(context, &request.group, session, reply).await;
+        found = other_leaders::acquire(context, session, &acquire_request, wait).await;
+    }
     let is_refused = found.acquired.is_empty() && !(is_whole && found.refused.is_empty());
     isolation::confirm_isolation(context, &request.group, session, &mut found.acquired, &names).await;
     if !found.acquired.is_empty() && connection.transport.has_client_closed() {
@@ -355,13 +313,14 @@ async fn acquire<B: IoBackend>(
     context.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
     let has_jobs = !found.acquired.is_empty();
     if is_ordered {
+        let ranges = found.acquired.iter().flat_map(|records| &records.acquired);
+        let jobs = ranges.map(|range| range.end.0 - range.first.0).sum();
+        session.pace.record_fetch(jobs, requested, context.server.backend().now());
         java::record_sent(context, session, &found.acquired, &names);
     }
     add_to_reply(context, session, found, &names, reply);
     if is_ordered && has_jobs {
         held_jobs::keep(context, request, session, context.server.backend().now().since(waiting_since));
-    } else if is_ordered {
-        session.pace.record_empty_fetch(context.server.backend().now());
     }
     // Back off here, because clients retry immediately after any error.
     if sessions.last_fetch_failed.replace(is_refused) && is_refused {
