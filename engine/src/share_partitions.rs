@@ -2,6 +2,7 @@
 
 mod acquire;
 mod acquire_indexed;
+mod decompressed_batches;
 mod excerpt;
 mod finished_jobs;
 mod indexer;
@@ -46,6 +47,7 @@ pub struct SharePartitions<B: IoBackend> {
     queue_depths: QueueDepths,
     indexers: indexer::Indexers,
     index_budget: Rc<IndexBudget>,
+    decompressed: decompressed_batches::DecompressedBatches,
     key_samples: RefCell<key_samples::KeySamples>,
     lock_expiries: RefCell<lock_expiries::LockExpiries>,
 }
@@ -61,6 +63,7 @@ impl<B: IoBackend> SharePartitions<B> {
             queue_depths: QueueDepths::default(),
             indexers: Default::default(),
             index_budget: IndexBudget::new(shard.limits.job_index_bytes),
+            decompressed: Default::default(),
             key_samples: RefCell::default(),
             lock_expiries: RefCell::default(),
         }

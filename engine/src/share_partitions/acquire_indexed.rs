@@ -2,14 +2,15 @@
 //! in several places, and returns only the batches that it has acquired from.
 
 use super::acquire::RECORD_BYTES_ESTIMATE;
-use super::excerpt::excerpt;
+use super::excerpt::{excerpt, is_worth_an_excerpt, leaves_several_fetches};
 use super::{AcquireLimits, AcquireResult, SharePartitions};
 use crate::partition::Partition;
 use crate::shares::{Acquired, Holder, IndexedJobs, Rules, Share};
 use bytes::Bytes;
 use flumen_io::IoBackend;
-use flumen_model::batch::Batches;
+use flumen_model::batch::{BatchView, Batches, Compression};
 use flumen_model::{Offset, Result};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ struct Selection {
     from: Offset,
     acquired: Vec<Acquired>,
     batches: Vec<Bytes>,
+    /// The compressed batches that an excerpt could replace: their indexes in `batches` and in `acquired`.
+    compressed: Vec<(usize, Range<usize>)>,
 }
 
 impl Selection {
@@ -50,8 +53,11 @@ impl Selection {
             let count = jobs.acquire(self.holder, offsets, records_max, left.has_records, &mut self.acquired);
             left.records_max = count.map_or(0, |count| left.records_max.saturating_sub(count as u32));
             if self.acquired.len() > ranges {
-                let sent =
-                    excerpt(&batch, &self.acquired[ranges..]).unwrap_or_else(|| run.slice_ref(batch.bytes()));
+                let acquired = &self.acquired[ranges..];
+                if batch.compression() != Compression::None && is_worth_an_excerpt(&batch, acquired) {
+                    self.compressed.push((self.batches.len(), ranges..self.acquired.len()));
+                }
+                let sent = excerpt(&batch, acquired).unwrap_or_else(|| run.slice_ref(batch.bytes()));
                 (left.has_records, left.bytes_max) = (true, left.bytes_max.saturating_sub(sent.len()));
                 self.batches.push(sent);
                 self.from = batch.next_offset();
@@ -95,8 +101,10 @@ impl<B: IoBackend> SharePartitions<B> {
             from: Offset(0),
             acquired: Vec::new(),
             batches: Vec::new(),
+            compressed: Vec::new(),
         };
         let selected = self.select(partition, share, &mut selection).await;
+        self.excerpt_compressed(partition, &mut selection).await;
         if !selection.acquired.is_empty() || (limits.records_max == 0 && has_ready()) {
             return Ok(AcquireResult::Records(selection.acquired, selection.batches));
         }
@@ -105,6 +113,29 @@ impl<B: IoBackend> SharePartitions<B> {
             .poll_index(partition, share, member)?
             .1
             .unwrap_or(AcquireResult::Nothing(Some(self.shard.backend.now()))))
+    }
+
+    /// Replaces compressed batches with excerpts, as far as the request's bytes allow.
+    async fn excerpt_compressed(&self, partition: &Partition<B>, selection: &mut Selection) {
+        let raft_group = partition.raft_group();
+        for (index, ranges) in std::mem::take(&mut selection.compressed) {
+            let stored = selection.batches[index].clone();
+            let Ok(batch) = BatchView::parse(&stored) else { continue };
+            // Only a request that has ended within the batch shows that its next jobs are ready too.
+            let is_cut = selection.left.records_max == 0 && index + 1 == selection.batches.len();
+            let acquired = &selection.acquired[ranges];
+            let may_add = is_cut && leaves_several_fetches(&batch, acquired);
+            let decompressed = self.decompressed.get(&self.shard.backend, raft_group, batch, may_add).await;
+            if acquired.last().is_some_and(|last| last.end == batch.next_offset()) {
+                self.decompressed.remove(raft_group, &batch);
+            }
+            let bytes_max = selection.left.bytes_max + stored.len();
+            let sent = decompressed.and_then(|bytes| excerpt(&BatchView::parse(&bytes).ok()?, acquired));
+            if let Some(sent) = sent.filter(|sent| sent.len() <= bytes_max) {
+                selection.left.bytes_max = bytes_max - sent.len();
+                selection.batches[index] = sent;
+            }
+        }
     }
 
     /// Whether the index needs a scan, and the response if no job is ready.

@@ -8,19 +8,29 @@ use flumen_model::node::codec::{Reader, SlicedCrc, describe_remaining, set_crc};
 
 /// The most records in one copy. With [`BYTES_MAX`], it bounds the copy's time.
 const RECORDS_MAX: u32 = 16_384;
-const BYTES_MAX: usize = 256 << 10;
+const BYTES_MAX: usize = 512 << 10;
+
+fn count_of(acquired: &[Acquired]) -> u32 {
+    acquired.iter().map(|range| (range.end.0 - range.first.0) as u32).sum()
+}
+
+/// Whether these records of a batch are sent as an excerpt, if the batch is uncompressed.
+pub(super) fn is_worth_an_excerpt(batch: &BatchView<'_>, acquired: &[Acquired]) -> bool {
+    let all = batch.record_count();
+    !batch.has_gaps() && all <= RECORDS_MAX && 4 * count_of(acquired) <= 3 * all
+}
+
+/// Whether the records after these ones take more than one further fetch of the same size.
+pub(super) fn leaves_several_fetches(batch: &BatchView<'_>, acquired: &[Acquired]) -> bool {
+    acquired.last().is_some_and(|last| last.end.plus(count_of(acquired).into()) < batch.next_offset())
+}
 
 /// `None` if the whole batch should be sent.
 pub(super) fn excerpt(batch: &BatchView<'_>, acquired: &[Acquired]) -> Option<Bytes> {
-    let count = acquired.iter().map(|range| (range.end.0 - range.first.0) as u32).sum::<u32>();
-    let all = batch.record_count();
-    if batch.compression() != Compression::None
-        || batch.has_gaps()
-        || all > RECORDS_MAX
-        || 4 * count > 3 * all
-    {
+    if batch.compression() != Compression::None || !is_worth_an_excerpt(batch, acquired) {
         return None;
     }
+    let (count, all) = (count_of(acquired), batch.record_count());
     let payload = batch.payload();
     let mut reader = Reader::new(batch.payload());
     let mut next = batch.base_offset();

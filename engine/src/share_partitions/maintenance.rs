@@ -90,6 +90,7 @@ impl<B: IoBackend> SharePartitions<B> {
                 continue;
             }
             self.shard.backend.sleep(MAINTENANCE_INTERVAL).await;
+            self.decompressed.drop_unused(self.shard.backend.now());
             let raft_groups = self.raft_groups.borrow().clone();
             for raft_group in raft_groups {
                 let partition = self.shard.partition(raft_group).ok();

@@ -1,6 +1,6 @@
 //! The header changes and checksums of a batch that the cleaner reads or rewrites.
 
-use super::{ATTRIBUTE_APPEND_TIME, CRC_STARTS, LENGTH_STARTS, header_mut};
+use super::{ATTRIBUTE_APPEND_TIME, ATTRIBUTE_CODEC, CRC_STARTS, LENGTH_STARTS, header_mut};
 use crate::ids::UnixMillis;
 
 /// The bytes that one step checksums.
@@ -37,6 +37,12 @@ pub fn describe_remaining(batch: &mut [u8], record_count: u32, newest: UnixMilli
     if header.attributes.get() & ATTRIBUTE_APPEND_TIME == 0 {
         header.max_timestamp.set(newest.0);
     }
+}
+
+/// Removes the codec from the header of a batch whose records have been decompressed.
+pub fn mark_uncompressed(batch: &mut [u8]) {
+    let header = header_mut(batch);
+    header.attributes.set(header.attributes.get() & !ATTRIBUTE_CODEC);
 }
 
 /// Stores a batch's checksum.

@@ -321,6 +321,24 @@ fn a_worker_downloads_only_its_own_jobs_of_an_uncompressed_batch() {
 }
 
 #[test]
+fn a_worker_downloads_only_its_own_jobs_of_a_compressed_batch_that_takes_several_requests() {
+    for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
+        with_jobs(&MemWorld::new(), &[ORDERED], async move |jobs| {
+            let keys = ["a", "b", "c", "d", "e", "f"].map(|key| (key, None));
+            let batch = batch_of(jobs.backend.wall_ms(), codec, &keys).finish();
+            assert_eq!(flumen_model::batch::BatchView::parse(&batch).unwrap().compression(), codec);
+            jobs.append(batch).await.unwrap();
+            for first in [0, 2, 4] {
+                assert_eq!(
+                    values_of(&jobs.worker.acquire(2, 0).await.batches),
+                    [first, first + 1].map(|offset| (offset, "job".to_owned()))
+                );
+            }
+        });
+    }
+}
+
+#[test]
 fn the_status_names_a_partition_whose_locks_keep_expiring() {
     with_jobs(
         &MemWorld::new(),
