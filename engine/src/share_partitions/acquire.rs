@@ -6,8 +6,8 @@ use crate::oneshot::Receiver;
 use crate::partition::gaps_of;
 use crate::partition::{Partition, unknown_share_group};
 use crate::shares::{
-    AcknowledgeType, Acquired, Command, Counts, DISCONNECT_GRACE, Holder, JobOrder, Member, RecordState,
-    Rules, Share, Start, StoredOffsets, Terms,
+    AcknowledgeType, Acquired, Command, Counts, DISCONNECT_GRACE, HeldLocks, Holder, JobOrder, LockExtension,
+    Member, RecordState, Rules, Share, Start, StoredOffsets, Terms,
 };
 use crate::stored_offsets::stored_offsets;
 use bytes::Bytes;
@@ -418,8 +418,7 @@ impl<B: IoBackend> SharePartitions<B> {
         Ok(())
     }
 
-    /// Extends a connection's locks in an ordered queue for a worker that counts as alive for `by`, but no longer
-    /// than `held_max` from their delivery. Returns whether the connection holds any.
+    /// Extends a connection's locks in an ordered queue, and returns whether it holds any.
     ///
     /// # Errors
     /// [`Code::NotLeader`], if this replica does not lead.
@@ -427,18 +426,21 @@ impl<B: IoBackend> SharePartitions<B> {
         &self,
         partition: &Partition<B>,
         connection: u64,
-        by: Duration,
-        held_max: Duration,
+        extension: LockExtension,
     ) -> Result<bool> {
         let names = partition.share_names();
         let Some(share) = names.iter().find(|share| self.is_ordered(partition, share)) else {
             return Ok(false);
         };
         let now = self.delivery_time();
-        let holds_locks = partition.with_acquisitions(share, now, |acquisitions, _, _| {
-            acquisitions.extend_locks(connection, now.mono, by, held_max)
+        let held = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
+            (acquisitions.extend_locks(connection, now.mono, extension), rules.lock)
         })?;
-        Ok(holds_locks == Some(true))
+        let Some((held, lock)) = held else { return Ok(false) };
+        if held == HeldLocks::Exceeded {
+            self.lock_expiries.borrow_mut().record_exceeded(partition.raft_group(), lock, now.mono);
+        }
+        Ok(held != HeldLocks::None)
     }
 
     /// A share group's record counts by state, and its first unacknowledged offset; `None` while its start

@@ -1,5 +1,5 @@
-//! The partitions of ordered queues whose locks keep expiring. Such a job may run again after its successor. No
-//! I/O.
+//! The partitions of ordered queues whose locks keep expiring, so that a job may run again after its successor, or
+//! would keep expiring without their extension. No I/O.
 
 use flumen_io::Mono;
 use flumen_model::RaftGroupId;
@@ -22,6 +22,14 @@ impl LockExpiries {
         let times = self.0.entry(raft_group).or_default();
         times.truncate(TIMES - 1);
         times.push_front(now);
+    }
+
+    /// Notes that a lock is extended beyond its time. That counts as one expiry per `lock`.
+    pub(super) fn record_exceeded(&mut self, raft_group: RaftGroupId, lock: Duration, now: Mono) {
+        let last = self.0.get(&raft_group).and_then(VecDeque::front);
+        if last.is_none_or(|last| now.since(*last) >= lock) {
+            self.record(raft_group, now);
+        }
     }
 
     pub(super) fn are_frequent(&self, raft_group: RaftGroupId, now: Mono) -> bool {

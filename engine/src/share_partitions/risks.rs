@@ -17,10 +17,12 @@ pub struct QueueRisks {
     pub full: Vec<u32>,
     /// The partitions that deliver no job until a deleted one has ended.
     pub awaiting_deleted: Vec<u32>,
-    /// The partitions of an ordered queue whose locks keep expiring.
+    /// The partitions of an ordered queue whose locks keep expiring or being exceeded.
     pub expiring_locks: Vec<u32>,
     /// The partitions in which a Kafka worker has held the jobs of one fetch for over five minutes.
     pub long_fetches: Vec<u32>,
+    /// The partitions in which a Kafka worker holds jobs although it has left its group.
+    pub departed_workers: Vec<u32>,
     /// Hashes of recent keys, each with its partition.
     pub keys: Vec<(u32, u32)>,
 }
@@ -41,9 +43,12 @@ impl QueueRisks {
                 risks.expiring_locks.push(partition.number().0);
             }
             let now = shares.delivery_time();
-            let has_long_fetch = partition
-                .with_acquisitions(owner, now, |acquisitions, _, _| acquisitions.has_long_fetch(now.mono));
-            risks.long_fetches.extend((has_long_fetch == Ok(Some(true))).then_some(partition.number().0));
+            let extensions = partition.with_acquisitions(owner, now, |acquisitions, _, _| {
+                (acquisitions.has_long_fetch(now.mono), acquisitions.has_departed_worker(now.mono))
+            });
+            let (has_long_fetch, has_departed_worker) = extensions.ok().flatten().unwrap_or_default();
+            risks.long_fetches.extend(has_long_fetch.then_some(partition.number().0));
+            risks.departed_workers.extend(has_departed_worker.then_some(partition.number().0));
             if shares.with_index(&partition, owner, |jobs| jobs.has_unknown_key()) == Ok(Some(true)) {
                 risks.awaiting_deleted.push(partition.number().0);
             }

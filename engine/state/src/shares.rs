@@ -13,10 +13,9 @@ mod terms;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use acquisitions::HELD_MAX;
 pub use acquisitions::{
-    AcknowledgeType, Acquired, Acquisitions, Counts, DISCONNECT_GRACE, Holder, IndexedJobs, JobState,
-    Liveness, Member, PartitionBounds, Scan, TIME_FOR_JOBS_MAX,
+    AcknowledgeType, Acquired, Acquisitions, Counts, DISCONNECT_GRACE, HELD_MAX, HeldLocks, Holder,
+    IndexedJobs, JobState, Liveness, LockExtension, Member, PartitionBounds, Scan, TIME_FOR_JOBS_MAX,
 };
 pub use command::{Acknowledge, Command};
 pub use gaps::StoredOffsets;

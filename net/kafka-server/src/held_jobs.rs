@@ -35,9 +35,8 @@ pub(crate) struct HeldJobs {
     pub(crate) lock: Duration,
     /// The time that these jobs may need.
     pub(crate) time_max: Duration,
-    /// The worker has waited for them, so its application may have stopped polling. The jobs then stay in the
-    /// client's buffer until its next poll, which Kafka allows to take `max.poll.interval.ms`.
-    pub(crate) was_waiting: bool,
+    /// The longest pause between two polls, unless the client ends it earlier by leaving its group.
+    pub(crate) pause_max: Duration,
     pub(crate) link: Link,
     pub(crate) observed: Observed,
 }
@@ -46,6 +45,8 @@ pub(crate) struct HeldJobs {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observed {
     state: ShareMemberState,
+    /// When it was first seen to have left its group.
+    left_at: Option<Mono>,
     /// The time until which its jobs from any node may last. These may wait behind those.
     needs_until: Mono,
     polls: u8,
@@ -59,7 +60,7 @@ impl HeldJobs {
         ShareMemberLiveness {
             group: self.group.clone(),
             member: self.member.clone(),
-            needs_ms: self.sent_at.plus(self.own_time()).since(now).as_millis() as u64,
+            needs_ms: self.sent_at.plus(self.time_max).since(now).as_millis() as u64,
             is_connected: false,
         }
     }
@@ -74,9 +75,29 @@ impl HeldJobs {
         self.observed.polls >= POLLS_MAX
     }
 
-    fn own_time(&self) -> Duration {
-        let may_be_away = self.was_waiting && !self.has_kept_polling();
-        self.time_max + if may_be_away { TIME_FOR_JOBS_MAX } else { Duration::ZERO }
+    pub(crate) fn has_left(&self) -> bool {
+        self.observed.left_at.is_some()
+    }
+
+    /// The time to run these jobs and those from other nodes, if each is shorter than its lock.
+    fn time_to_run(&self) -> Duration {
+        self.time_max.max(self.observed.needs_until.since(self.sent_at))
+    }
+
+    /// The time after a job's delivery from which the worker exceeds its lock.
+    pub(crate) fn expected(&self) -> Duration {
+        self.observed.polled_at.since(self.sent_at) + self.time_to_run()
+    }
+
+    /// The time for which the jobs may have waited for the application's next poll. A client still fetches after a
+    /// poll has returned, and no request says when its application takes the jobs.
+    ///
+    /// It grows with the age of the last fetch, so it never keeps a job that the client has dropped before.
+    fn pause(&self, partition: RaftGroupId, now: Mono) -> Duration {
+        let may_have_dropped = self.has_kept_polling() || self.observed.state.lacks(partition);
+        let pause_max = if may_have_dropped { TIME_FOR_JOBS_MAX } else { self.pause_max };
+        // The grace period outlasts the time to the next extension, which the shortest lock does not.
+        self.observed.left_at.unwrap_or(now.plus(DISCONNECT_GRACE)).since(self.sent_at).min(pause_max)
     }
 
     /// Whether the fetch has lasted so long that the worker may hang.
@@ -109,6 +130,7 @@ impl HeldJobs {
             (Left, Unknown) | (_, LeftButConnected) => Left,
             (_, state) => state,
         };
+        observed.left_at = (observed.state == Left).then(|| observed.left_at.unwrap_or(now));
         let alive_for = Duration::from_millis(status.alive_ms);
         if observed.state == Left && self.link != Link::Broken {
             alive_for.max(DISCONNECT_GRACE)
@@ -119,11 +141,11 @@ impl HeldJobs {
 
     /// The longest time from a job's delivery, or from the end of the worker's renewals, to the end of its lock.
     pub(crate) fn held_max(&self, partition: RaftGroupId, now: Mono) -> Duration {
-        let Observed { state, needs_until, polled_at, .. } = &self.observed;
-        let needed = self.own_time().max(needs_until.since(self.sent_at));
+        let Observed { state, polled_at, .. } = &self.observed;
+        let needed = self.pause(partition, now) + self.time_to_run();
         if self.has_kept_polling() && now.since(*polled_at) < POLLING_ENDS_AFTER {
             // Unless it renews a job, it has dropped these. The limit leaves time to notice that the polls end.
-            needed.min(2 * self.lock.max(POLLING_ENDS_AFTER))
+            self.time_to_run().min(2 * self.lock.max(POLLING_ENDS_AFTER))
         } else if self.link != Link::Open && state.lacks(partition) {
             // It will never request them again.
             needed.min(TIME_FOR_JOBS_MAX)

@@ -114,6 +114,8 @@ impl<B: IoBackend> LockKeeper<B> {
                 connection,
                 by_ms: by.as_millis() as u64,
                 held_ms_max: jobs.held_max(raft_group, self.backend.now()).as_millis() as u64,
+                expected_ms: jobs.expected().as_millis() as u64,
+                has_left: jobs.has_left(),
             };
             let result = self.router.call(shard, request).await;
             holds_locks |= result == Ok(true);
@@ -149,8 +151,18 @@ impl<B: IoBackend> LockKeeper<B> {
 impl Kept {
     fn log_if_long(&mut self, now: Mono) {
         let HeldJobs { group, member, peer, .. } = &self.jobs;
-        if !self.is_logged && self.jobs.is_overdue(now) {
-            self.is_logged = true;
+        if self.is_logged {
+            return;
+        }
+        if self.jobs.has_left() {
+            tracing::warn!(
+                queue = ?group,
+                ?member,
+                %peer,
+                "a Kafka worker has left its group but still holds jobs, and their keys wait; restart it if it \
+                 hangs, or raise its max.poll.interval.ms"
+            );
+        } else if self.jobs.is_overdue(now) {
             tracing::warn!(
                 queue = ?group,
                 ?member,
@@ -158,7 +170,10 @@ impl Kept {
                 "a Kafka worker has held the jobs of one fetch for over five minutes, and their keys wait; \
                  restart it if it hangs, or lower its max.poll.records"
             );
+        } else {
+            return;
         }
+        self.is_logged = true;
     }
 
     /// The status warns only of repeated expiries, but a single one can reorder a key if its worker is alive.
@@ -170,7 +185,7 @@ impl Kept {
                 ?member,
                 %peer,
                 "the locks of a live Kafka worker have expired, so it may run their jobs after later ones; \
-                 raise queue.lock.ms above its longest job or pause between polls"
+                 raise queue.lock.ms above its longest job, and its max.poll.interval.ms above its longest pause"
             );
         }
     }

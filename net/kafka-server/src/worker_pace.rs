@@ -28,8 +28,6 @@ pub(crate) struct WorkerPace {
     full_fetches: u8,
     /// The first fetch without a job since it last got one.
     idle_since: Option<Mono>,
-    /// The start of the first fetch since then.
-    waiting_since: Option<Mono>,
 }
 
 impl Default for WorkerPace {
@@ -42,7 +40,6 @@ impl Default for WorkerPace {
             renews: false,
             full_fetches: 0,
             idle_since: None,
-            waiting_since: None,
         }
     }
 }
@@ -56,18 +53,13 @@ impl WorkerPace {
         }
     }
 
-    /// Returns the time since which the worker has been requesting jobs.
-    pub(crate) fn start_fetch(&mut self, now: Mono) -> Mono {
-        *self.waiting_since.get_or_insert(now)
-    }
-
     pub(crate) fn record_sent(&mut self, jobs: u64, lock: Duration, now: Mono) {
         // Jobs that were never acknowledged have lost their locks by now.
         if self.held == 0 || now.since(self.busy_since) > lock {
             (self.held, self.busy_since, self.finished) = (0, now, 0);
         }
         self.held += jobs;
-        (self.idle_since, self.waiting_since) = (None, None);
+        self.idle_since = None;
     }
 
     /// Notes the number of jobs that a fetch has got in all partitions.

@@ -101,6 +101,7 @@ fn queue_risks<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
                 "awaiting_deleted": risks.awaiting_deleted,
                 "expiring_locks": risks.expiring_locks,
                 "long_fetches": risks.long_fetches,
+                "departed_workers": risks.departed_workers,
                 "keys": risks.keys,
             });
             (name, risks)

@@ -32,6 +32,8 @@ const KEYS: u64 = 24;
 const KAFKA_JOB_TIME: Duration = Duration::from_millis(100);
 /// The jobs of some fetches take this long, so together they outlast their lock.
 const SLOW_JOB_TIME: Duration = Duration::from_millis(1500);
+/// The jobs of some fetches wait this long in the client, while its application pauses between two polls.
+const PAUSE: Duration = Duration::from_secs(7);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const JOBS: u64 = 4 * KEYS;
 /// KIP-932's acknowledgement type.
@@ -116,8 +118,8 @@ impl HealthyWorkers {
     }
 
     /// A share consumer with librdkafka's defaults: it requests 500 jobs, runs them one at a time, and accepts
-    /// them with its next fetch. Sometimes its jobs become slower, the leader changes, or it loses the
-    /// connection of its session.
+    /// them with its next fetch. Sometimes it pauses, its jobs become slower, the leader changes, or it loses
+    /// the connection of its session.
     async fn work_without_renewals(self: Rc<Self>, number: u32) {
         let mut rng = rng::stream(self.context.plan.seed, 0x7300 + u64::from(number));
         let heartbeats = self.context.backend.spawn(self.clone().send_heartbeats(number));
@@ -153,12 +155,14 @@ impl HealthyWorkers {
 
             let jobs: i64 =
                 part.acquired_records.iter().map(|run| run.last_offset - run.first_offset + 1).sum();
-            if job_time * jobs as u32 > LOCK {
+            let pause = if jobs > 0 && rng.one_in(8) { PAUSE } else { Duration::ZERO };
+            if pause + job_time * jobs as u32 > LOCK {
                 self.context.count("healthy workers: fetches that outlast their lock", 1);
                 if rng.coin() {
                     leader_changes.push(self.context.backend.spawn(self.clone().move_leader(client.node())));
                 }
             }
+            self.context.backend.sleep(pause).await;
             for acquired in part.acquired_records {
                 for offset in acquired.first_offset..=acquired.last_offset {
                     self.run_jobs(&[offset as u64], job_time).await;

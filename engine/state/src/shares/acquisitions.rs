@@ -9,7 +9,7 @@ mod redelivery;
 
 pub use indexed::{IndexedJobs, Scan};
 pub use job_states::JobState;
-pub use locks::{DISCONNECT_GRACE, Liveness, TIME_FOR_JOBS_MAX};
+pub use locks::{DISCONNECT_GRACE, HeldLocks, Liveness, LockExtension, TIME_FOR_JOBS_MAX};
 
 use super::gaps::WindowGaps;
 use super::job_index::JobIndex;
@@ -33,7 +33,7 @@ const AT_ONCE: UnixMillis = UnixMillis(0);
 const ALONE_AFTER: u8 = 2;
 /// The maximum total time that a record may be held, including renewals, because it blocks the deletion of
 /// all later records.
-pub(crate) const HELD_MAX: Duration = Duration::from_secs(12 * 3600);
+pub const HELD_MAX: Duration = Duration::from_secs(12 * 3600);
 /// The window moves past at most this many ranges of records whose dead-letter records are not written yet.
 /// Each range is in every checkpoint.
 pub(super) const DEAD_RANGES_MAX: usize = 5_000;

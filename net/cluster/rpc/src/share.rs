@@ -65,6 +65,10 @@ pub struct ExtendLocks {
     pub by_ms: u64,
     /// No lock is extended beyond this time after its job's delivery.
     pub held_ms_max: u64,
+    /// A job that is held for longer than this exceeds its lock.
+    pub expected_ms: u64,
+    /// The worker has left its group.
+    pub has_left: bool,
 }
 
 /// Says that a Java worker of an ordered queue renews a job, and so cannot reach the jobs in its buffer.

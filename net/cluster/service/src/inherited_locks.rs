@@ -5,7 +5,7 @@
 //! long as the worker's heartbeats reach the coordinator.
 
 use crate::ShardService;
-use flumen_engine::groups::{ListLiveShareMembers, ShareMemberStatus};
+use flumen_engine::groups::{ListLiveShareMembers, ShareMemberState, ShareMemberStatus};
 use flumen_engine::shares::{Liveness, Member};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -37,6 +37,7 @@ impl LiveMembers {
         Liveness {
             alive_for: Duration::from_millis(status.map_or(self.others_ms, |status| status.alive_ms)),
             will_return: !status.is_some_and(|status| status.state.lacks(partition)),
+            has_left: status.is_some_and(|status| status.state == ShareMemberState::LeftButConnected),
         }
     }
 }

@@ -8,7 +8,7 @@ use flumen_engine::groups::{
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::oneshot::Receiver;
-use flumen_engine::shares::{AcknowledgeType, Share};
+use flumen_engine::shares::{AcknowledgeType, LockExtension, Share};
 use flumen_engine::{Feature, Partition};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Kind, Result};
@@ -121,9 +121,13 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn extend_locks(self: Rc<Self>, request: ExtendLocks) -> Result<bool> {
         let partition = self.partition(request.raft_group, None)?;
-        let by = Duration::from_millis(request.by_ms);
-        let held_max = Duration::from_millis(request.held_ms_max);
-        self.shard.jobs().shares.extend_locks(&partition, request.connection, by, held_max)
+        let extension = LockExtension {
+            by: Duration::from_millis(request.by_ms),
+            held_max: Duration::from_millis(request.held_ms_max),
+            expected: Duration::from_millis(request.expected_ms),
+            has_left: request.has_left,
+        };
+        self.shard.jobs().shares.extend_locks(&partition, request.connection, extension)
     }
 
     pub(crate) async fn announce_renewal(self: Rc<Self>, request: AnnounceRenewal) -> Result<()> {

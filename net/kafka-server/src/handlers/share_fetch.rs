@@ -250,7 +250,6 @@ async fn acquire<B: IoBackend>(
 ) {
     let Connection { context, sessions, .. } = connection;
     let is_new = refresh_group(context, &request.group, session).await;
-    let waiting_since = session.pace.start_fetch(context.server.backend().now());
     let mut by_shard = BTreeMap::<ShardId, Vec<RaftGroupId>>::new();
     let mut names = BTreeMap::new();
     for named in &session.partitions.clone() {
@@ -320,7 +319,7 @@ async fn acquire<B: IoBackend>(
     }
     add_to_reply(context, session, found, &names, reply);
     if is_ordered && has_jobs {
-        held_jobs::keep(context, request, session, context.server.backend().now().since(waiting_since));
+        held_jobs::keep(context, request, session);
     }
     // Back off here, because clients retry immediately after any error.
     if sessions.last_fetch_failed.replace(is_refused) && is_refused {

@@ -35,15 +35,49 @@ pub struct Liveness {
     pub alive_for: Duration,
     /// It is not known to have lost the partition, so its next fetch will get the job again.
     pub will_return: bool,
+    /// It has left its group.
+    pub has_left: bool,
 }
 
-/// The record of extensions that last so long that the worker may hang.
+/// What a lock keeper knows of the Kafka worker on one connection. The time of a job starts with its delivery, or
+/// with the end of the worker's renewals.
+#[derive(Clone, Copy, Debug)]
+pub struct LockExtension {
+    /// The time for which the worker counts as alive.
+    pub by: Duration,
+    /// The time after which a job's lock ends anyway.
+    pub held_max: Duration,
+    /// The time within which a job ends if all are shorter than their lock, and the worker does not pause.
+    pub expected: Duration,
+    /// The worker has left its group.
+    pub has_left: bool,
+}
+
+/// The locks that a connection holds, other than inherited ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HeldLocks {
+    /// It holds none.
+    None,
+    /// All are within [`LockExtension::expected`].
+    InTime,
+    /// Only the extension keeps some from expiring.
+    Exceeded,
+}
+
+/// The record of the extensions that the status reports.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LongFetch {
+    /// Some last so long that the worker may hang.
     until: Mono,
+    /// Some are for a worker that has left its group.
+    departed_until: Mono,
 }
 
 impl LongFetch {
+    fn record_departed(&mut self, now: Mono) {
+        self.departed_until = now.plus(LONG_FETCH_ENDS_AFTER);
+    }
+
     /// Moves the `end` of a `lock` that has run since `start` to `to`, unless that is earlier.
     fn extend(&mut self, end: &mut Mono, to: Mono, (start, lock): (Mono, Duration), now: Mono) {
         if to > now && to >= *end && now.since(start) > TIME_FOR_JOBS_MAX.max(lock) {
@@ -205,15 +239,15 @@ impl Acquisitions {
         self.slots.extend(shortened);
     }
 
-    /// Extends a connection's locks for a worker that counts as alive for `by`, but no longer than `held_max`
-    /// from their delivery, or from the end of the worker's renewals. Returns whether the connection holds any
-    /// that are not inherited.
+    /// Extends a connection's locks, other than inherited ones.
     ///
     /// `by` ends a grace period after the worker's last heartbeat. While the connection is open, that heartbeat
     /// counts as a renewal instead, so a delay of the next ones does not end the locks.
-    pub fn extend_locks(&mut self, connection: u64, now: Mono, by: Duration, held_max: Duration) -> bool {
+    pub fn extend_locks(&mut self, connection: u64, now: Mono, extension: LockExtension) -> HeldLocks {
+        let LockExtension { by, held_max, expected, has_left } = extension;
         let mut extended = Vec::new();
         let mut owner = None;
+        let mut held = HeldLocks::None;
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
             if let Slot::Acquired { holder, since, until, lock, is_disconnected, busy_until, .. } = &mut slot
                 && holder.connection == connection
@@ -225,6 +259,8 @@ impl Acquisitions {
                 let start = (*since).max(*busy_until);
                 let to = to.min(start.plus(held_max.max(*lock))).min(since.plus(HELD_MAX));
                 self.long_fetch.extend(until, to, (start, *lock), now);
+                let is_exceeded = !by.is_zero() && now.since(start) > expected.max(*lock);
+                held = held.max(if is_exceeded { HeldLocks::Exceeded } else { HeldLocks::InTime });
                 extended.push((range.clone(), slot));
             }
         }
@@ -232,7 +268,10 @@ impl Acquisitions {
         if let Some(holder) = owner.filter(|holder| !self.extended.contains(holder)) {
             self.note_extended(holder);
         }
-        owner.is_some()
+        if has_left && owner.is_some() {
+            self.long_fetch.record_departed(now);
+        }
+        held
     }
 
     /// Gives the locks back the time in which the leader was paused or had no lease, and so could not receive
@@ -320,6 +359,11 @@ impl Acquisitions {
         now < self.long_fetch.until
     }
 
+    /// Whether a Kafka worker that has left its group holds locks. It would not reconnect after a restart.
+    pub fn has_departed_worker(&self, now: Mono) -> bool {
+        now < self.long_fetch.departed_until
+    }
+
     /// Extends the locks from an earlier leader by the time for which their members count as alive. This leader
     /// cannot know how many jobs a member holds in other partitions, so it assumes a full fetch.
     pub fn extend_inherited_locks(&mut self, liveness: impl Fn(Member) -> Liveness, now: Mono) {
@@ -329,7 +373,10 @@ impl Acquisitions {
             if let Slot::Acquired { holder, since, until, lock, busy_until, .. } = &mut slot
                 && self.inherited.contains(range.start)
             {
-                let Liveness { alive_for, will_return } = liveness(holder.member);
+                let Liveness { alive_for, will_return, has_left } = liveness(holder.member);
+                if has_left {
+                    self.long_fetch.record_departed(now);
+                }
                 let for_jobs = if will_return { *lock * JOBS_PER_FETCH } else { Duration::ZERO };
                 let start = (*since).max(*busy_until);
                 let latest = start.plus(for_jobs.max(TIME_FOR_JOBS_MAX)).min(since.plus(HELD_MAX));

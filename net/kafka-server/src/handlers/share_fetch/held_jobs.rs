@@ -5,26 +5,25 @@ use super::other_leaders::is_librdkafka;
 use crate::context::RequestContext;
 use crate::held_jobs::{HeldJobs, Link, Observed};
 use crate::share_session::ShareSession;
-use flumen_engine::shares::TIME_FOR_JOBS_MAX;
+use flumen_engine::shares::{HELD_MAX, TIME_FOR_JOBS_MAX};
 use flumen_io::IoBackend;
 use flumen_kafka::share::ShareRequest;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// An application's poll is assumed to wait at least this long for jobs.
-const POLL_TIMEOUT_MIN: Duration = Duration::from_millis(50);
 /// Java's clients close a connection that has been idle for their `connections.max.idle.ms`, nine minutes by
 /// default. The node's count can start a little later.
 const JAVA_CLOSES_AFTER: Duration = Duration::from_secs(535);
 
-/// The session has got jobs, after `waited` without any.
+/// The session has got jobs.
 pub(super) fn keep<B: IoBackend>(
     context: &RequestContext<B>,
     request: &ShareRequest,
     session: &mut ShareSession,
-    waited: Duration,
 ) {
     let lock = session.lock();
+    // These clients leave their group after their `max.poll.interval.ms`. Another one may never do so.
+    let limits_pauses = is_java_client(context) || is_librdkafka(context);
     let jobs = HeldJobs {
         group: request.group.clone(),
         member: request.member.clone(),
@@ -33,7 +32,7 @@ pub(super) fn keep<B: IoBackend>(
         sent_at: context.server.backend().now(),
         lock,
         time_max: session.pace.time_for_jobs(lock, brokers_in_parallel(context, &request.group)),
-        was_waiting: waited >= POLL_TIMEOUT_MIN,
+        pause_max: if limits_pauses { HELD_MAX } else { TIME_FOR_JOBS_MAX },
         link: Link::Open,
         observed: Observed::default(),
     };

@@ -5,7 +5,7 @@ use crate::brokers::fixture::{SECOND, Three, on_three, others, topic};
 use crate::share_groups::fixture::{ACCEPT, Fixture, Member, QUEUE, RENEW, TOPIC};
 use flumen_io::IoBackend;
 use flumen_kafka::codes;
-use flumen_wire::TakeRequest;
+use flumen_wire::{StatusRequest, TakeRequest};
 use std::rc::Rc;
 
 async fn fixture_on(three: &Three, id: i32) -> Fixture {
@@ -146,65 +146,56 @@ fn a_member_whose_leader_is_elected_again_gets_its_jobs_again_in_the_same_sessio
     });
 }
 
+/// A Java member's sessions with the leaders of two partitions, and another member's session with the second.
+async fn sessions_with_two_leaders(three: &Three, jobs: [usize; 2]) -> (Vec<Member>, Member) {
+    let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
+    three.make(topic(TOPIC, 2, 3, &settings)).await;
+    three.backend.sleep(5 * SECOND).await;
+    let leaders = three.metadata(1, &[TOPIC]).await.unwrap().leaders();
+    assert_ne!(leaders[0], leaders[1]);
+    let member = fixture_on(three, 1).await.member_on(three.client(1).await, TOPIC).await;
+    let mut sessions = Vec::new();
+    for ((partition, leader), jobs) in (0..).zip(&leaders).zip(jobs) {
+        fixture_on(three, *leader).await.produce(partition, jobs).await;
+        let session = member.session_for(three.client(*leader).await, partition);
+        session.name_java().await;
+        sessions.push(session);
+    }
+    let other = fixture_on(three, 1).await.member_on(three.client(1).await, TOPIC).await;
+    (sessions, other.session_for(three.client(leaders[1]).await, 1))
+}
+
 #[test]
 fn a_job_in_a_java_members_buffer_stays_locked_while_it_renews_a_job_of_another_broker() {
     on_three(31, move |three| async move {
-        let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
-        three.make(topic(TOPIC, 2, 3, &settings)).await;
-        three.backend.sleep(5 * SECOND).await;
-        let leaders = three.metadata(1, &[TOPIC]).await.unwrap().leaders();
-        assert_ne!(leaders[0], leaders[1]);
-        let member = fixture_on(&three, 1).await.member_on(three.client(1).await, TOPIC).await;
-        let mut sessions = Vec::new();
-        for (partition, leader) in (0..).zip(&leaders) {
-            fixture_on(&three, *leader).await.produce(partition, 1).await;
-            let mut session = member.session_for(three.client(*leader).await, partition);
-            session.name_java().await;
+        let (mut sessions, mut other) = sessions_with_two_leaders(&three, [1, 1]).await;
+        for (partition, session) in (0..).zip(&mut sessions) {
             assert_eq!(session.acquire(500, 100).await, [(partition, 0, 0, 1)]);
-            sessions.push(session);
         }
-        let other = fixture_on(&three, 1).await.member_on(three.client(1).await, TOPIC).await;
-        let mut other = other.session_for(three.client(leaders[1]).await, 1);
-        let mut freed_at = None;
-        for second in 0..450 {
+        for second in 0..420 {
             three.backend.sleep(SECOND).await;
-            assert_eq!(member.heartbeat(0).await.error_code, 0);
+            assert_eq!(sessions[0].heartbeat(0).await.error_code, 0);
             if second < 400 {
                 assert_eq!(sessions[0].acknowledge(0, 0, &[RENEW]).await, 0);
                 assert_eq!(sessions[1].acquire(500, 0).await, []);
             }
-            if !other.acquire(1, 0).await.is_empty() {
-                freed_at = freed_at.or(Some(second));
-            }
+            assert_eq!(other.acquire(1, 0).await, [], "{second}");
         }
-        assert!(freed_at.is_some_and(|second| second > 420), "{freed_at:?}");
     });
 }
 
 #[test]
 fn a_job_in_a_java_members_buffer_stays_locked_while_it_runs_a_large_fetch_of_another_broker() {
     on_three(31, move |three| async move {
-        let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
-        three.make(topic(TOPIC, 2, 3, &settings)).await;
-        three.backend.sleep(5 * SECOND).await;
-        let leaders = three.metadata(1, &[TOPIC]).await.unwrap().leaders();
-        assert_ne!(leaders[0], leaders[1]);
-        let member = fixture_on(&three, 1).await.member_on(three.client(1).await, TOPIC).await;
-        let mut sessions = Vec::new();
-        for ((partition, leader), jobs) in (0..).zip(&leaders).zip([21, 1]) {
-            fixture_on(&three, *leader).await.produce(partition, jobs).await;
-            let session = member.session_for(three.client(*leader).await, partition);
-            session.name_java().await;
-            sessions.push(session);
-        }
+        let (mut sessions, mut other) = sessions_with_two_leaders(&three, [21, 1]).await;
+        assert_eq!(sessions[0].heartbeat(0).await.error_code, 0);
         sessions[0].take_sixteen_jobs().await;
         assert_eq!(sessions[1].acquire(500, 100).await, [(1, 0, 0, 1)]);
-        let other = fixture_on(&three, 1).await.member_on(three.client(1).await, TOPIC).await;
-        let mut other = other.session_for(three.client(leaders[1]).await, 1);
+        // Its `max.poll.interval.ms` is short.
+        assert_eq!(sessions[0].heartbeat(-1).await.error_code, 0);
         let mut freed_at = None;
         for second in 0..340 {
             three.backend.sleep(SECOND).await;
-            assert_eq!(member.heartbeat(0).await.error_code, 0);
             if !other.acquire(1, 0).await.is_empty() {
                 freed_at = freed_at.or(Some(second));
             }
@@ -231,6 +222,12 @@ fn a_member_keeps_its_jobs_from_an_earlier_leader_beyond_five_minutes_only_while
     }
 }
 
+async fn reports_departed_worker(three: &Three, survivor: i32) -> bool {
+    let leader = three.metadata(survivor, &[TOPIC]).await.unwrap().leaders()[0];
+    let status = three.worker_client(leader, 0).await.call(&StatusRequest {}).await.unwrap();
+    status.json.contains(r#""departed_workers":[0]"#)
+}
+
 #[test]
 fn a_member_that_leaves_after_a_change_of_the_leader_keeps_its_jobs_while_it_stays_connected() {
     on_three(31, move |three| async move {
@@ -239,15 +236,16 @@ fn a_member_that_leaves_after_a_change_of_the_leader_keeps_its_jobs_while_it_sta
         let survivor = others(leader)[0];
         three.kill(leader);
         member.client = three.client(survivor).await;
-        for second in 0..100 {
+        for _ in 0..20 {
             three.backend.sleep(SECOND).await;
-            match second {
-                ..20 => member.join(TOPIC).await,
-                20 => drop(member.heartbeat(-1).await),
-                _ => drop(member.client.topic(TOPIC).await),
-            }
+            member.join(TOPIC).await;
         }
+        assert!(!reports_departed_worker(&three, survivor).await);
+        member.heartbeat(-1).await;
+        // That is longer than the node's limit for idle connections.
+        three.backend.sleep(700 * SECOND).await;
         assert!(!has_free_job(&three, survivor).await);
+        assert!(reports_departed_worker(&three, survivor).await);
         drop(member);
         three.backend.sleep(7 * SECOND).await;
         assert!(has_free_job(&three, survivor).await);

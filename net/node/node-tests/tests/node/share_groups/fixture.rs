@@ -179,6 +179,16 @@ impl Member {
     /// Acquires records. Returns the partition, first and last offset, and delivery count of each range.
     pub(crate) async fn acquire(&mut self, records_max: i32, wait_ms: i32) -> Vec<(i32, i64, i64, i16)> {
         let request = self.next().with_max_records(records_max).with_max_wait_ms(wait_ms);
+        self.acquired_by(request).await
+    }
+
+    /// Accepts a record of the first partition, and acquires one in the same request without waiting.
+    pub(crate) async fn accept_and_acquire(&mut self, offset: i64) -> Vec<(i32, i64, i64, i16)> {
+        let request = self.next_acknowledging(offset, offset, &[ACCEPT]).with_max_records(1);
+        self.acquired_by(request).await
+    }
+
+    async fn acquired_by(&self, request: ShareFetchRequest) -> Vec<(i32, i64, i64, i16)> {
         let response = self.call(request).await;
         let mut acquired = Vec::new();
         assert_eq!(response.error_code, 0);
@@ -192,14 +202,19 @@ impl Member {
         acquired
     }
 
-    /// Acknowledges records of the first partition.
-    pub(crate) async fn acknowledge(&mut self, first: i64, last: i64, types: &[i8]) -> i16 {
+    fn next_acknowledging(&mut self, first: i64, last: i64, types: &[i8]) -> ShareFetchRequest {
         let batch = AcknowledgementBatch::default().with_first_offset(first).with_last_offset(last);
         let mut request = self.next();
         request.topics[0].partitions = vec![
             FetchPartition::default()
                 .with_acknowledgement_batches(vec![batch.with_acknowledge_types(types.to_vec())]),
         ];
+        request
+    }
+
+    /// Acknowledges records of the first partition.
+    pub(crate) async fn acknowledge(&mut self, first: i64, last: i64, types: &[i8]) -> i16 {
+        let request = self.next_acknowledging(first, last, types);
         let response = self.call(request).await;
         response
             .responses

@@ -54,7 +54,7 @@ fn a_member_that_holds_a_job_leaves_the_next_ones_to_other_members() {
 fn a_member_that_has_lost_its_lock_gets_jobs_again() {
     on_a_node(|fixture| async move {
         let (mut member, epoch) = busy_member(&fixture).await;
-        assert_eq!(poll(&fixture, &mut member, epoch, 13).await, [(0, 0, 0, 2)]);
+        assert_eq!(poll(&fixture, &mut member, epoch, 33).await, [(0, 0, 0, 2)]);
     });
 }
 

@@ -33,10 +33,10 @@ async fn has_free_job(fixture: &Fixture) -> bool {
 }
 
 #[test]
-fn a_member_that_sends_heartbeats_has_one_lock_time_for_each_of_its_jobs_and_no_more() {
+fn an_unknown_client_that_sends_heartbeats_has_five_minutes_and_one_lock_time_for_each_of_its_jobs() {
     on_a_node(|fixture| async move {
         let (member, epoch) = member_with_four_jobs(&fixture).await;
-        send_heartbeats(&fixture, &member, epoch, 39).await;
+        send_heartbeats(&fixture, &member, epoch, 339).await;
         assert!(!has_free_job(&fixture).await);
         send_heartbeats(&fixture, &member, epoch, 2).await;
         assert!(has_free_job(&fixture).await);
@@ -118,7 +118,7 @@ fn a_member_that_has_dropped_a_job_after_a_reconnect_gets_it_once_more_when_its_
         let (mut member, epoch) = resumed_member(&fixture).await;
         send_heartbeats(&fixture, &member, epoch, 9).await;
         assert_eq!(member.acquire(500, 0).await, [], "it may still have the job");
-        send_heartbeats(&fixture, &member, epoch, 3).await;
+        send_heartbeats(&fixture, &member, epoch, 303).await;
         assert!(!has_free_job(&fixture).await);
         assert_eq!(member.acquire(500, 0).await, [(0, 0, 0, 1)]);
         send_heartbeats(&fixture, &member, epoch, 311).await;
@@ -127,11 +127,11 @@ fn a_member_that_has_dropped_a_job_after_a_reconnect_gets_it_once_more_when_its_
 }
 
 #[test]
-fn a_member_that_has_renewed_a_job_after_a_reconnect_loses_it_when_its_lock_ends() {
+fn a_member_that_has_renewed_a_job_after_a_reconnect_does_not_get_it_once_more() {
     on_a_node(|fixture| async move {
         let (mut member, epoch) = resumed_member(&fixture).await;
         assert_eq!(member.acknowledge(0, 0, &[RENEW]).await, 0);
-        send_heartbeats(&fixture, &member, epoch, 11).await;
+        send_heartbeats(&fixture, &member, epoch, 311).await;
         assert!(has_free_job(&fixture).await);
     });
 }
@@ -159,9 +159,9 @@ async fn wait(fixture: &Fixture, seconds: u32) {
     }
 }
 
-async fn warns_of_a_long_fetch(fixture: &Fixture) -> bool {
+async fn reports(fixture: &Fixture, risk: &str) -> bool {
     let client = NativeClient::connect(&fixture.backend, 0).await;
-    client.call(&StatusRequest {}).await.unwrap().json.contains(r#""long_fetches":[0]"#)
+    client.call(&StatusRequest {}).await.unwrap().json.contains(&format!(r#""{risk}":[0]"#))
 }
 
 #[test]
@@ -169,13 +169,13 @@ fn a_member_that_has_left_keeps_its_jobs_and_its_connection_while_it_runs_them()
     on_a_node(|fixture| async move {
         let mut member = late_member(&fixture, false).await;
         wait(&fixture, 200).await;
-        assert!(!warns_of_a_long_fetch(&fixture).await);
+        assert!(!reports(&fixture, "long_fetches").await);
         wait(&fixture, 700).await;
         assert!(!has_free_job(&fixture).await);
-        assert!(warns_of_a_long_fetch(&fixture).await);
+        assert!(reports(&fixture, "long_fetches").await);
         assert_eq!(member.acknowledge(5, 20, &[ACCEPT]).await, 0);
         wait(&fixture, 6).await;
-        assert!(!warns_of_a_long_fetch(&fixture).await);
+        assert!(!reports(&fixture, "long_fetches").await);
     });
 }
 
@@ -183,9 +183,9 @@ fn a_member_that_has_left_keeps_its_jobs_and_its_connection_while_it_runs_them()
 fn a_member_that_has_left_and_hangs_loses_its_jobs_after_one_lock_time_for_each() {
     on_a_node(|fixture| async move {
         let _member = late_member(&fixture, false).await;
-        wait(&fixture, 925).await;
+        wait(&fixture, 955).await;
         assert!(!has_free_job(&fixture).await);
-        wait(&fixture, 10).await;
+        wait(&fixture, 15).await;
         assert!(has_free_job(&fixture).await);
     });
 }
@@ -257,19 +257,95 @@ fn a_member_that_has_once_renewed_a_job_also_has_one_lock_time_for_each_of_its_j
     });
 }
 
+/// A Java member that has got the first of `jobs` in its first fetch, with a lock of 10 s, and its heartbeat epoch.
+async fn new_java_member(fixture: &Fixture, jobs: usize) -> (Member, i32) {
+    fixture.create(1, &[QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")]).await;
+    fixture.produce(0, jobs).await;
+    let mut member = fixture.member(TOPIC).await;
+    member.name_java().await;
+    let epoch = member.heartbeat(0).await.member_epoch;
+    assert_eq!(member.acquire(500, 100).await, [(0, 0, 0, 1)]);
+    (member, epoch)
+}
+
 #[test]
-fn a_job_that_arrives_while_a_member_waits_stays_locked_until_its_next_poll_is_overdue() {
+fn a_job_stays_locked_through_a_pause_between_polls_until_its_client_leaves_the_group() {
+    for max_poll_interval in [20, 900] {
+        on_a_node(move |fixture| async move {
+            let (member, epoch) = new_java_member(&fixture, 1).await;
+            send_heartbeats(&fixture, &member, epoch, max_poll_interval).await;
+            member.heartbeat(-1).await;
+            wait(&fixture, 9).await;
+            assert!(!has_free_job(&fixture).await);
+            wait(&fixture, 9).await;
+            assert!(has_free_job(&fixture).await);
+        });
+    }
+}
+
+#[test]
+fn a_job_that_a_member_has_dropped_is_not_kept_by_its_later_slow_jobs() {
     on_a_node(|fixture| async move {
-        fixture.create(1, &[QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")]).await;
-        let mut member = fixture.member(TOPIC).await;
-        let epoch = member.heartbeat(0).await.member_epoch;
-        assert_eq!(member.acquire(500, 500).await, []);
-        fixture.produce(0, 1).await;
-        assert_eq!(member.acquire(500, 500).await, [(0, 0, 0, 1)]);
-        send_heartbeats(&fixture, &member, epoch, 305).await;
-        assert!(!has_free_job(&fixture).await);
-        send_heartbeats(&fixture, &member, epoch, 7).await;
-        assert!(has_free_job(&fixture).await);
+        let (mut member, epoch) = member_with_four_jobs(&fixture).await;
+        assert_eq!(member.acknowledge(2, 4, &[ACCEPT]).await, 0);
+        for offset in 5..14 {
+            fixture.produce(0, 1).await;
+            if member.acquire(1, 100).await == [(0, 1, 1, 2)] {
+                return;
+            }
+            send_heartbeats(&fixture, &member, epoch, 9).await;
+            assert_eq!(member.acknowledge(offset, offset, &[ACCEPT]).await, 0);
+        }
+        panic!("the dropped job was not redelivered");
+    });
+}
+
+#[test]
+fn the_status_warns_of_jobs_that_keep_exceeding_their_lock_but_not_of_renewed_ones() {
+    for renews in [false, true] {
+        on_a_node(move |fixture| async move {
+            let (mut member, epoch) = new_java_member(&fixture, 5).await;
+            for offset in 0..5 {
+                assert!(!reports(&fixture, "expiring_locks").await);
+                for _ in 0..2 {
+                    send_heartbeats(&fixture, &member, epoch, 7).await;
+                    if renews {
+                        assert_eq!(member.acknowledge(offset, offset, &[RENEW]).await, 0);
+                    }
+                }
+                assert_eq!(member.acknowledge(offset, offset, &[ACCEPT]).await, 0);
+                member.acquire(1, 0).await;
+            }
+            assert_eq!(reports(&fixture, "expiring_locks").await, !renews);
+        });
+    }
+}
+
+#[test]
+fn the_status_reports_a_member_that_has_left_for_as_long_as_it_holds_jobs() {
+    on_a_node(|fixture| async move {
+        let mut member = late_member(&fixture, false).await;
+        wait(&fixture, 2).await;
+        assert!(reports(&fixture, "departed_workers").await);
+        assert_eq!(member.acknowledge(5, 20, &[ACCEPT]).await, 0);
+        wait(&fixture, 6).await;
+        assert!(!reports(&fixture, "departed_workers").await);
+    });
+}
+
+#[test]
+fn a_fetch_that_accepts_a_job_of_a_backlog_gets_the_next_one_but_never_the_accepted_one() {
+    on_a_node(|fixture| async move {
+        let (mut member, _) = new_java_member(&fixture, 13).await;
+        for offset in 0..10 {
+            assert_eq!(member.accept_and_acquire(offset).await, [(0, offset + 1, offset + 1, 1)]);
+        }
+        // After this refusal, the leader offers job 10 to the member again.
+        assert_eq!(member.acknowledge(10, 11, &[ACCEPT]).await, INVALID_RECORD_STATE);
+        assert_eq!(member.accept_and_acquire(10).await, [(0, 11, 11, 1)]);
+        assert_eq!(member.accept_and_acquire(11).await, [(0, 12, 12, 1)]);
+        assert_eq!(member.accept_and_acquire(12).await, []);
+        assert_eq!(fixture.log_start().await, 13);
     });
 }
 
@@ -320,7 +396,7 @@ fn the_node_logs_that_the_locks_of_a_live_member_have_expired() {
         let (member, epoch) = member_with_four_jobs(&fixture).await;
         let count =
             || log::take().iter().filter(|line| line.get("message").contains("live Kafka worker")).count();
-        send_heartbeats(&fixture, &member, epoch, 39).await;
+        send_heartbeats(&fixture, &member, epoch, 339).await;
         assert_eq!(count(), 0);
         send_heartbeats(&fixture, &member, epoch, 5).await;
         assert_eq!(count(), 1);
