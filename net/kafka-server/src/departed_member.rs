@@ -4,24 +4,29 @@
 
 use crate::context::RequestContext;
 use flumen_engine::groups::{ShareHeartbeat, ShareMemberLiveness};
+use flumen_engine::shares::HELD_MAX;
 use flumen_io::IoBackend;
-use std::cell::Cell;
+use flumen_model::node::limits::NAME_BYTES_MAX;
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The member that has left over a connection. Its reports end when this is dropped or replaced.
+/// The member that has left over a connection. Its reports end when this is dropped or replaced, or when no
+/// lock can last any longer.
 #[derive(Default)]
-pub(crate) struct DepartedMember(Cell<Option<Rc<()>>>);
+pub(crate) struct DepartedMember(RefCell<Option<Rc<()>>>);
 
 impl DepartedMember {
-    /// Starts the reports after a heartbeat that leaves, and ends them after any other.
+    /// Starts the reports after a heartbeat that leaves, and ends them after any other. They do not wait for the
+    /// coordinator's response, because a client does not repeat a leave that has failed.
     pub(crate) fn on_heartbeat<B: IoBackend>(&self, context: &RequestContext<B>, heartbeat: &ShareHeartbeat) {
         self.forget();
         let is_ordered =
             || context.view().topic(&heartbeat.group).is_some_and(|own| own.settings.orders_by_key());
-        if !heartbeat.is_leave() || !is_ordered() {
+        // No share session accepts a longer id.
+        if !heartbeat.is_leave() || heartbeat.member.len() > NAME_BYTES_MAX || !is_ordered() {
             return;
         }
         let report = ShareMemberLiveness {
@@ -32,15 +37,20 @@ impl DepartedMember {
         };
         let token = Rc::new(());
         let connection = Rc::downgrade(&token);
-        self.0.set(Some(token));
+        self.0.replace(Some(token));
         let (backend, router) = (context.server.backend().clone(), context.router().clone());
         drop(context.server.backend().spawn(async move {
-            while connection.strong_count() > 0 {
+            let until = backend.now().plus(HELD_MAX);
+            while connection.strong_count() > 0 && backend.now() < until {
                 // After a failure, the next report reaches the new coordinator.
                 let _ = router.call_coordinator(report.clone()).await;
                 backend.sleep(INTERVAL).await;
             }
         }));
+    }
+
+    pub(crate) fn is_reporting(&self) -> bool {
+        self.0.borrow().as_ref().is_some_and(|token| Rc::weak_count(token) > 0)
     }
 
     pub(crate) fn forget(&self) {

@@ -190,7 +190,9 @@ impl<B: IoBackend> Protocol for Connection<B> {
     /// A worker that runs a long fetch of an ordered queue needs the connection to keep its locks.
     fn is_client_waiting(&self) -> bool {
         let keeper = &self.context.server.lock_keeper;
-        self.is_handling.get() || self.sessions.share.borrow().held_jobs().any(|(id, _)| keeper.keeps(id))
+        self.is_handling.get()
+            || self.context.departed_member.is_reporting()
+            || self.sessions.share.borrow().held_jobs().any(|(id, _)| keeper.keeps(id))
     }
 
     /// A large request must arrive within the write stall limit, and must not pause while others wait for its

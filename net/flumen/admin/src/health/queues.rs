@@ -2,7 +2,7 @@
 
 use super::snapshot::{number, strings};
 use super::warnings::topics;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
@@ -34,16 +34,23 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
         }));
         warnings.extend(list("expiring_locks").next().map(|partition| {
             format!(
-                "locks keep expiring in {queue}/{partition}, so a job can run again after the next one with its \
-                 key; raise queue.lock.ms above the longest job or pause between polls, lower the workers' \
-                 max.poll.records, or find the worker that keeps failing"
+                "locks keep expiring in {queue}/{partition}, or Kafka workers keep exceeding them, so a job can run \
+                 again after the next one with its key; raise queue.lock.ms above the longest job or pause \
+                 between polls, or find the worker that keeps failing"
             )
         }));
         warnings.extend(list("long_fetches").next().map(|partition| {
             format!(
                 "a Kafka worker has held jobs of {queue}/{partition} for over five minutes, and their keys wait; \
-                 the node that sent them logs its address. If it hangs, restart it. If the keys still wait then, restart the \
-                 leader or move its leaderships with `flumen cluster maintenance NODE`"
+                 the node that sent them logs its address. If it hangs, restart it"
+            )
+        }));
+        warnings.extend(list("departed_workers").next().map(|partition| {
+            format!(
+                "a Kafka worker has left its group, as after max.poll.interval.ms, but still holds jobs of \
+                 {queue}/{partition}; restarting a node now can reorder their keys. The node that sent them logs \
+                 its address. Wait for it, or restart it if it hangs. If it has exited and this warning stays, \
+                 restart the leader or move its leaderships with `flumen cluster maintenance NODE`"
             )
         }));
         for (hash, partition) in list("keys").map(|key| (number(key, "/0"), number(key, "/1"))) {
@@ -57,6 +64,17 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
         }
     }
     warnings
+}
+
+/// The reason to restart no node now. A worker that has left its group does not reconnect before its next poll, so
+/// it would look dead. The text names no queue, because a check without a login shows it.
+pub(super) fn restart_blocker<'a>(shards: impl Iterator<Item = &'a Value>) -> Option<String> {
+    let mut risks = shards.filter_map(|shard| shard["queue_risks"].as_object()).flat_map(Map::values);
+    risks.any(|risks| !risks["departed_workers"][0].is_null()).then(|| {
+        "a Kafka worker has left its group but still holds ordered jobs, which a restart can reorder; wait for \
+         it, or restart it if it hangs. The warnings of `flumen cluster check` name its queue"
+            .to_owned()
+    })
 }
 
 fn of_settings(shards: &[&Value]) -> impl Iterator<Item = String> {

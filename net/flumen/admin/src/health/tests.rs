@@ -49,6 +49,15 @@ fn a_limit_of_the_coordinator_warns_and_then_fails_the_check_but_allows_restarts
 }
 
 #[test]
+fn a_departed_worker_with_ordered_jobs_forbids_restarts_without_naming_its_queue_in_public() {
+    let cluster = cluster(|all| all[1]["queue_risks"] = json!({ "payments": { "departed_workers": [3] } }));
+    assert_eq!(results(&cluster), (true, vec![]));
+    assert!(cluster.warnings().concat().contains("payments/3"));
+    let public = cluster.public_verdict(Check::Restart(None)).unwrap();
+    assert!(!public.ok && !public.problems.concat().contains("payments"));
+}
+
+#[test]
 fn mismatches_clock_skew_and_held_deletions_are_warnings() {
     let cluster = cluster(|all| {
         for (one, skew) in all.iter_mut().zip([900, -60_000, 0]) {
