@@ -4,10 +4,12 @@
 //! while it waits in the worker runs again elsewhere, and then out of order. So a worker gets only as many jobs
 //! as it has shown that it finishes well within their lock.
 
+use flumen_engine::shares::TIME_FOR_JOBS_MAX;
 use flumen_io::Mono;
 use std::time::Duration;
 
-/// A worker gets the jobs that it finishes in 1/n of the lock time, because later jobs may be slower.
+/// A worker gets the jobs that it finishes in 1/n of the lock time, because later jobs may be slower. The
+/// same applies to the default `max.poll.interval.ms`, after which its client would leave the group.
 const LOCK_DIVISOR: u32 = 4;
 /// It gets at most this many times the jobs from which its pace is known.
 const GROWTH: u64 = 4;
@@ -78,7 +80,7 @@ impl WorkerPace {
         self.held -= jobs;
         self.finished += jobs;
         let per_job = now.since(self.busy_since).as_nanos() / u128::from(self.finished);
-        let fitting = ((lock / LOCK_DIVISOR).as_nanos() / per_job.max(1)) as u64;
+        let fitting = ((lock.min(TIME_FOR_JOBS_MAX) / LOCK_DIVISOR).as_nanos() / per_job.max(1)) as u64;
         self.allowed = fitting.min(self.allowed.max(GROWTH * self.finished));
     }
 
@@ -133,6 +135,14 @@ mod tests {
         assert_eq!(fetches(&[1; 7]), [1, 4, 16, 64, 256, 500, 500]);
         assert_eq!(fetches(&[1000; 4]), [1, 4, 7, 7]);
         assert_eq!(fetches(&[1, 1, 20_000, 20_000]), [1, 4, 16, 1]);
+    }
+
+    #[test]
+    fn a_long_lock_does_not_let_a_fetch_approach_the_default_poll_interval() {
+        let (mut pace, lock) = (WorkerPace::default(), Duration::from_secs(3600));
+        pace.record_sent(100, lock, Mono(0));
+        pace.record_finished(100, lock, Mono(0).plus(Duration::from_secs(100)));
+        assert_eq!(pace.limit(500), 75);
     }
 
     #[test]
