@@ -12,6 +12,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// A worker that closes its client has disconnected by then.
+const LOGGED_AFTER: Duration = Duration::from_secs(5);
 
 /// The member that has left over a connection. Its reports end when this is dropped or replaced, or when no
 /// lock can last any longer.
@@ -39,9 +41,20 @@ impl DepartedMember {
         let connection = Rc::downgrade(&token);
         self.0.replace(Some(token));
         let (backend, router) = (context.server.backend().clone(), context.router().clone());
+        let peer = context.peer;
         drop(context.server.backend().spawn(async move {
             let until = backend.now().plus(HELD_MAX);
+            let mut log_at = Some(backend.now().plus(LOGGED_AFTER));
             while connection.strong_count() > 0 && backend.now() < until {
+                // The node that sent its jobs may have restarted, and then only this one knows its address.
+                if log_at.take_if(|at| *at <= backend.now()).is_some() {
+                    tracing::info!(
+                        queue = ?report.group,
+                        member = ?report.member,
+                        %peer,
+                        "a Kafka worker has left its group but is still connected, so it keeps any jobs that it holds"
+                    );
+                }
                 // After a failure, the next report reaches the new coordinator.
                 let _ = router.call_coordinator(report.clone()).await;
                 backend.sleep(INTERVAL).await;
