@@ -16,6 +16,7 @@ mod tests;
 pub use acquisitions::{
     AcknowledgeType, Acquired, Acquisitions, Counts, DISCONNECT_GRACE, HELD_MAX, HeldLocks, Holder,
     IndexedJobs, JobState, Liveness, LockExtension, Member, PartitionBounds, Scan, TIME_FOR_JOBS_MAX,
+    WorkerRisks,
 };
 pub use command::{Acknowledge, Command};
 pub use gaps::StoredOffsets;

@@ -14,6 +14,8 @@ const POLLS_MAX: u8 = 20;
 const POLLING_ENDS_AFTER: Duration = Duration::from_secs(5);
 /// A worker whose other connection lasts this long has not exited. It exceeds the age of the coordinator's facts.
 const OUTLIVES_AFTER: Duration = Duration::from_secs(8);
+/// A member that counts as alive for longer than this has got time to rejoin, which shows no heartbeat.
+const HEARTBEAT_LASTS_MAX: Duration = Duration::from_secs(8);
 
 /// The state of a session's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +49,8 @@ pub(crate) struct Observed {
     state: ShareMemberState,
     /// When it was first seen to have left its group.
     left_at: Option<Mono>,
+    /// Its fetch was late at its last known heartbeat, and no coordinator has seen its heartbeats stop.
+    may_have_left: bool,
     /// The time until which its jobs from any node may last. These may wait behind those.
     needs_until: Mono,
     polls: u8,
@@ -89,6 +93,12 @@ impl HeldJobs {
         self.observed.polled_at.since(self.sent_at) + self.time_to_run()
     }
 
+    /// Whether its jobs may each be shorter than their lock, but together have outlasted it since its last poll.
+    pub(crate) fn is_late(&self, now: Mono) -> bool {
+        let since_poll = now.since(self.sent_at.max(self.observed.polled_at));
+        since_poll > self.lock && since_poll <= self.time_to_run()
+    }
+
     /// The time for which the jobs may have waited for the application's next poll. A client still fetches after a
     /// poll has returned, and no request says when its application takes the jobs.
     ///
@@ -115,8 +125,13 @@ impl HeldJobs {
     /// A client leaves its group when a fetch outlasts its `max.poll.interval.ms`, but its application keeps
     /// running the jobs. From then on, its connections are the only sign of life.
     pub(crate) fn record_status(&mut self, status: ShareMemberStatus, now: Mono) -> Duration {
-        use ShareMemberState::{Left, LeftButConnected, Unknown};
+        use ShareMemberState::{HasAll, HasOnly, Left, LeftButConnected, Unknown};
+        let alive_for = Duration::from_millis(status.alive_ms);
+        if matches!(status.state, HasAll | HasOnly(_)) && alive_for <= HEARTBEAT_LASTS_MAX {
+            self.observed.may_have_left = !alive_for.is_zero() && self.is_late(now);
+        }
         let observed = &mut self.observed;
+        let is_missing = observed.may_have_left && self.link == Link::Open && alive_for < DISCONNECT_GRACE;
         if status.needs_ms > 0 {
             observed.needs_until = now.plus(Duration::from_millis(status.needs_ms)).max(observed.needs_until);
         }
@@ -128,10 +143,11 @@ impl HeldJobs {
         observed.state = match (&observed.state, status.state) {
             // The coordinator soon forgets that a member has left.
             (Left, Unknown) | (_, LeftButConnected) => Left,
+            // Its time to rejoin is ending. A client does not repeat a leave that the last coordinator has missed.
+            (_, Unknown) if is_missing => Left,
             (_, state) => state,
         };
         observed.left_at = (observed.state == Left).then(|| observed.left_at.unwrap_or(now));
-        let alive_for = Duration::from_millis(status.alive_ms);
         if observed.state == Left && self.link != Link::Broken {
             alive_for.max(DISCONNECT_GRACE)
         } else {
@@ -152,5 +168,42 @@ impl HeldJobs {
         } else {
             needed
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How long a worker counts as alive whose coordinator has changed `seconds` after it got 16 jobs, and which
+    /// has not rejoined.
+    fn alive_without_rejoining(seconds: u64, was_frozen: bool) -> Duration {
+        let lock = Duration::from_secs(10);
+        let mut jobs = HeldJobs {
+            group: "jobs".into(),
+            member: "a".into(),
+            peer: ([127, 0, 0, 1], 1).into(),
+            partitions: BTreeSet::new(),
+            sent_at: Mono(0),
+            lock,
+            time_max: 16 * lock,
+            pause_max: TIME_FOR_JOBS_MAX,
+            link: Link::Open,
+            observed: Observed::default(),
+        };
+        let mut record = |state, alive_ms, after| {
+            let status = ShareMemberStatus { alive_ms, needs_ms: 0, state };
+            jobs.record_status(status, Mono(0).plus(Duration::from_secs(seconds + after)))
+        };
+        record(ShareMemberState::HasAll, if was_frozen { 0 } else { 4000 }, 0);
+        record(ShareMemberState::Unknown, 10_000, 1);
+        record(ShareMemberState::Unknown, 0, 11)
+    }
+
+    #[test]
+    fn a_worker_in_a_late_fetch_may_have_left_while_its_coordinator_changed() {
+        assert_eq!(alive_without_rejoining(20, false), DISCONNECT_GRACE);
+        assert_eq!(alive_without_rejoining(20, true), Duration::ZERO);
+        assert_eq!(alive_without_rejoining(9, false), Duration::ZERO);
     }
 }

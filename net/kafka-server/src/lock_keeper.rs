@@ -116,6 +116,7 @@ impl<B: IoBackend> LockKeeper<B> {
                 held_ms_max: jobs.held_max(raft_group, self.backend.now()).as_millis() as u64,
                 expected_ms: jobs.expected().as_millis() as u64,
                 has_left: jobs.has_left(),
+                is_late: jobs.is_late(now),
             };
             let result = self.router.call(shard, request).await;
             holds_locks |= result == Ok(true);

@@ -6,10 +6,12 @@ mod indexed;
 mod job_states;
 mod locks;
 mod redelivery;
+mod worker_risks;
 
 pub use indexed::{IndexedJobs, Scan};
 pub use job_states::JobState;
 pub use locks::{DISCONNECT_GRACE, HeldLocks, Liveness, LockExtension, TIME_FOR_JOBS_MAX};
+pub use worker_risks::WorkerRisks;
 
 use super::gaps::WindowGaps;
 use super::job_index::JobIndex;
@@ -24,6 +26,7 @@ use rangemap::RangeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::time::Duration;
+use worker_risks::RecentRisks;
 
 /// The cap on the automatic redelivery backoff.
 const RETRY_MS_MAX: u64 = 60_000;
@@ -178,7 +181,7 @@ pub struct Acquisitions {
     inherited_checked_at: Mono,
     /// When the leader last looked for expired locks of an ordered queue.
     expiry_checked_at: Mono,
-    long_fetch: locks::LongFetch,
+    recent_risks: RecentRisks,
     /// The Kafka sessions whose locks the node has extended. Some may hold none any more.
     extended: Vec<Holder>,
     /// The unfinished records whose last delivery ended without an acknowledgement, as when a worker crashes.
@@ -204,6 +207,11 @@ impl Acquisitions {
         }
         ledger.runs().iter().for_each(|(range, _)| unread.remove(range.clone()));
         let inherited = InheritedLocks::restore(ledger, &mut slots, now);
+        let mut recent_risks = RecentRisks::default();
+        if !inherited.is_empty() {
+            // The coordinator has yet to say whose locks these are.
+            recent_risks.record_awaited(now);
+        }
         let mut acquisitions = Acquisitions {
             slots,
             next,
@@ -214,7 +222,7 @@ impl Acquisitions {
             inherited,
             inherited_checked_at: now,
             expiry_checked_at: now,
-            long_fetch: locks::LongFetch::default(),
+            recent_risks,
             extended: Vec::new(),
             abandoned: OffsetRanges::default(),
             has_replicated_locks: false,

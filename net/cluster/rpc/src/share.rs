@@ -69,6 +69,8 @@ pub struct ExtendLocks {
     pub expected_ms: u64,
     /// The worker has left its group.
     pub has_left: bool,
+    /// Its jobs together have outlasted one lock time.
+    pub is_late: bool,
 }
 
 /// Says that a Java worker of an ordered queue renews a job, and so cannot reach the jobs in its buffer.

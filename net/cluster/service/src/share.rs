@@ -126,6 +126,7 @@ impl<B: IoBackend> ShardService<B> {
             held_max: Duration::from_millis(request.held_ms_max),
             expected: Duration::from_millis(request.expected_ms),
             has_left: request.has_left,
+            is_late: request.is_late,
         };
         self.shard.jobs().shares.extend_locks(&partition, request.connection, extension)
     }

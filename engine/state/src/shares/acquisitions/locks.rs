@@ -1,6 +1,7 @@
 //! The replicated locks of an ordered queue. The leader commits a lock before it sends the job, so the next
 //! leader knows exactly which jobs may be running, and delivers all other keys at once.
 
+use super::worker_risks::WorkerRisks;
 use super::{AT_ONCE, Acquired, Acquisitions, HELD_MAX, Holder, Member, Slot, not_acquired};
 use crate::shares::{Ledger, RecordState};
 use flumen_model::{Mono, Offset, Result};
@@ -15,9 +16,6 @@ pub const TIME_FOR_JOBS_MAX: Duration = Duration::from_secs(300);
 
 /// The jobs that a new leader assumes in a worker's fetch. It is Kafka's default `max.poll.records`.
 const JOBS_PER_FETCH: u32 = 500;
-
-/// A long fetch counts as ended this long after the last extension of its locks.
-const LONG_FETCH_ENDS_AFTER: Duration = Duration::from_secs(5);
 
 /// How long the locks of an ordered queue outlast their worker's connection.
 pub const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
@@ -51,6 +49,8 @@ pub struct LockExtension {
     pub expected: Duration,
     /// The worker has left its group.
     pub has_left: bool,
+    /// Its jobs together have outlasted one lock time, so it may soon leave.
+    pub is_late: bool,
 }
 
 /// The locks that a connection holds, other than inherited ones.
@@ -62,29 +62,6 @@ pub enum HeldLocks {
     InTime,
     /// Only the extension keeps some from expiring.
     Exceeded,
-}
-
-/// The record of the extensions that the status reports.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LongFetch {
-    /// Some last so long that the worker may hang.
-    until: Mono,
-    /// Some are for a worker that has left its group.
-    departed_until: Mono,
-}
-
-impl LongFetch {
-    fn record_departed(&mut self, now: Mono) {
-        self.departed_until = now.plus(LONG_FETCH_ENDS_AFTER);
-    }
-
-    /// Moves the `end` of a `lock` that has run since `start` to `to`, unless that is earlier.
-    fn extend(&mut self, end: &mut Mono, to: Mono, (start, lock): (Mono, Duration), now: Mono) {
-        if to > now && to >= *end && now.since(start) > TIME_FOR_JOBS_MAX.max(lock) {
-            self.until = now.plus(LONG_FETCH_ENDS_AFTER);
-        }
-        *end = to.max(*end);
-    }
 }
 
 /// The locks that an earlier leader has granted. Each of them is an acquired slot too.
@@ -244,7 +221,7 @@ impl Acquisitions {
     /// `by` ends a grace period after the worker's last heartbeat. While the connection is open, that heartbeat
     /// counts as a renewal instead, so a delay of the next ones does not end the locks.
     pub fn extend_locks(&mut self, connection: u64, now: Mono, extension: LockExtension) -> HeldLocks {
-        let LockExtension { by, held_max, expected, has_left } = extension;
+        let LockExtension { by, held_max, expected, has_left, is_late } = extension;
         let mut extended = Vec::new();
         let mut owner = None;
         let mut held = HeldLocks::None;
@@ -258,7 +235,7 @@ impl Acquisitions {
                 let to = now.plus(if is_renewal { by + lock.saturating_sub(DISCONNECT_GRACE) } else { by });
                 let start = (*since).max(*busy_until);
                 let to = to.min(start.plus(held_max.max(*lock))).min(since.plus(HELD_MAX));
-                self.long_fetch.extend(until, to, (start, *lock), now);
+                self.recent_risks.extend(until, to, (start, *lock), now);
                 let is_exceeded = !by.is_zero() && now.since(start) > expected.max(*lock);
                 held = held.max(if is_exceeded { HeldLocks::Exceeded } else { HeldLocks::InTime });
                 extended.push((range.clone(), slot));
@@ -269,7 +246,10 @@ impl Acquisitions {
             self.note_extended(holder);
         }
         if has_left && owner.is_some() {
-            self.long_fetch.record_departed(now);
+            self.recent_risks.record_departed(now);
+        }
+        if is_late && owner.is_some() {
+            self.recent_risks.record_awaited(now);
         }
         held
     }
@@ -354,14 +334,9 @@ impl Acquisitions {
         !self.inherited.is_empty()
     }
 
-    /// Whether the locks of a Kafka worker's fetch are being extended beyond [`TIME_FOR_JOBS_MAX`].
-    pub fn has_long_fetch(&self, now: Mono) -> bool {
-        now < self.long_fetch.until
-    }
-
-    /// Whether a Kafka worker that has left its group holds locks. It would not reconnect after a restart.
-    pub fn has_departed_worker(&self, now: Mono) -> bool {
-        now < self.long_fetch.departed_until
+    /// What the extensions of the last seconds have shown.
+    pub fn worker_risks(&self, now: Mono) -> WorkerRisks {
+        self.recent_risks.at(now)
     }
 
     /// Extends the locks from an earlier leader by the time for which their members count as alive. This leader
@@ -375,12 +350,16 @@ impl Acquisitions {
             {
                 let Liveness { alive_for, will_return, has_left } = liveness(holder.member);
                 if has_left {
-                    self.long_fetch.record_departed(now);
+                    self.recent_risks.record_departed(now);
+                }
+                // A Java worker that renews a job keeps polling, and so stays in its group.
+                if !alive_for.is_zero() && *busy_until <= now {
+                    self.recent_risks.record_awaited(now);
                 }
                 let for_jobs = if will_return { *lock * JOBS_PER_FETCH } else { Duration::ZERO };
                 let start = (*since).max(*busy_until);
                 let latest = start.plus(for_jobs.max(TIME_FOR_JOBS_MAX)).min(since.plus(HELD_MAX));
-                self.long_fetch.extend(until, now.plus(alive_for).min(latest), (start, *lock), now);
+                self.recent_risks.extend(until, now.plus(alive_for).min(latest), (start, *lock), now);
                 extended.push((range.clone(), slot));
             }
         }

@@ -183,7 +183,7 @@ structs! {
     Acknowledge { raft_group member acknowledgements }
     LeaveQueue { raft_group connection }
     CloseShareSession { raft_group connection }
-    ExtendLocks { raft_group connection by_ms held_ms_max expected_ms has_left }
+    ExtendLocks { raft_group connection by_ms held_ms_max expected_ms has_left is_late }
     AnnounceRenewal { share member raft_groups age_ms valid_ms }
     DescribeDelivery { raft_group offset }
     Holder { member connection }

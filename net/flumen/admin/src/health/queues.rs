@@ -48,8 +48,8 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
         warnings.extend(list("departed_workers").next().map(|partition| {
             format!(
                 "a Kafka worker has left its group, as after max.poll.interval.ms, but still holds jobs of \
-                 {queue}/{partition}; restarting a node now can reorder their keys. The node that sent them logs \
-                 its address. Wait for it, or restart it if it hangs. If it has exited and this warning stays, \
+                 {queue}/{partition}; restarting a node now can reorder their keys. The nodes log its address \
+                 with \"has left its group\". Wait for it, or restart it if it hangs. If it has exited and this warning stays, \
                  restart the leader or move its leaderships with `flumen cluster maintenance NODE`"
             )
         }));
@@ -69,12 +69,22 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
 /// The reason to restart no node now. A worker that has left its group does not reconnect before its next poll, so
 /// it would look dead. The text names no queue, because a check without a login shows it.
 pub(super) fn restart_blocker<'a>(shards: impl Iterator<Item = &'a Value>) -> Option<String> {
-    let mut risks = shards.filter_map(|shard| shard["queue_risks"].as_object()).flat_map(Map::values);
-    risks.any(|risks| !risks["departed_workers"][0].is_null()).then(|| {
-        "a Kafka worker has left its group but still holds ordered jobs, which a restart can reorder; wait for \
-         it, or restart it if it hangs. The warnings of `flumen cluster check` name its queue"
-            .to_owned()
-    })
+    let all =
+        Vec::from_iter(shards.filter_map(|shard| shard["queue_risks"].as_object()).flat_map(Map::values));
+    let blockers = [
+        (
+            "departed_workers",
+            "a Kafka worker has left its group but still holds ordered jobs, which a restart can reorder; wait for \
+             it, or restart it if it hangs. The warnings of `flumen cluster check` name its queue",
+        ),
+        (
+            "awaited_workers",
+            "a worker has held ordered jobs for longer than queue.lock.ms, or since a change of their leader, and a \
+             restart can reorder them; wait until it has finished them",
+        ),
+    ];
+    let blocker = blockers.into_iter().find(|(key, _)| all.iter().any(|risks| !risks[key][0].is_null()));
+    blocker.map(|(_, text)| text.to_owned())
 }
 
 fn of_settings(shards: &[&Value]) -> impl Iterator<Item = String> {

@@ -58,6 +58,12 @@ fn a_departed_worker_with_ordered_jobs_forbids_restarts_without_naming_its_queue
 }
 
 #[test]
+fn an_awaited_worker_forbids_restarts_without_a_warning() {
+    let cluster = cluster(|all| all[1]["queue_risks"] = json!({ "payments": { "awaited_workers": [3] } }));
+    assert_eq!((results(&cluster), cluster.warnings().len()), ((true, vec![]), 0));
+}
+
+#[test]
 fn mismatches_clock_skew_and_held_deletions_are_warnings() {
     let cluster = cluster(|all| {
         for (one, skew) in all.iter_mut().zip([900, -60_000, 0]) {

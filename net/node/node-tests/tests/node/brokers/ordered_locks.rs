@@ -222,10 +222,33 @@ fn a_member_keeps_its_jobs_from_an_earlier_leader_beyond_five_minutes_only_while
     }
 }
 
-async fn reports_departed_worker(three: &Three, survivor: i32) -> bool {
+async fn reports(three: &Three, survivor: i32, risk: &str) -> bool {
     let leader = three.metadata(survivor, &[TOPIC]).await.unwrap().leaders()[0];
     let status = three.worker_client(leader, 0).await.call(&StatusRequest {}).await.unwrap();
-    status.json.contains(r#""departed_workers":[0]"#)
+    status.json.contains(&format!(r#""{risk}":[0]"#))
+}
+
+#[test]
+fn a_new_leader_reports_that_it_awaits_a_member_until_that_has_got_its_jobs_again() {
+    on_three(31, move |three| async move {
+        let mut member = busy_member(&three).await;
+        let leader = three.leader(TOPIC).await;
+        let survivor = others(leader)[0];
+        three.kill(leader);
+        member.client = three.client(survivor).await;
+        for second in 0..30 {
+            three.backend.sleep(SECOND).await;
+            member.join(TOPIC).await;
+            assert!(second < 4 || reports(&three, survivor, "awaited_workers").await, "{second}");
+        }
+        let leader = three.metadata(survivor, &[TOPIC]).await.unwrap().leaders()[0];
+        let mut session = member.session_for(three.client(leader).await, 0);
+        while let [(_, first, last, _)] = session.acquire(500, 100).await[..] {
+            assert_eq!(session.acknowledge(first, last, &[ACCEPT]).await, 0);
+        }
+        three.backend.sleep(6 * SECOND).await;
+        assert!(!reports(&three, survivor, "awaited_workers").await);
+    });
 }
 
 #[test]
@@ -240,12 +263,12 @@ fn a_member_that_leaves_after_a_change_of_the_leader_keeps_its_jobs_while_it_sta
             three.backend.sleep(SECOND).await;
             member.join(TOPIC).await;
         }
-        assert!(!reports_departed_worker(&three, survivor).await);
+        assert!(!reports(&three, survivor, "departed_workers").await);
         member.heartbeat(-1).await;
         // That is longer than the node's limit for idle connections.
         three.backend.sleep(700 * SECOND).await;
         assert!(!has_free_job(&three, survivor).await);
-        assert!(reports_departed_worker(&three, survivor).await);
+        assert!(reports(&three, survivor, "departed_workers").await);
         drop(member);
         three.backend.sleep(7 * SECOND).await;
         assert!(has_free_job(&three, survivor).await);

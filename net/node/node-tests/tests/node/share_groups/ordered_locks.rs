@@ -334,6 +334,41 @@ fn the_status_reports_a_member_that_has_left_for_as_long_as_it_holds_jobs() {
 }
 
 #[test]
+fn the_status_reports_a_fetch_that_outlasts_one_lock_time_unless_its_member_renews() {
+    for renews in [false, true] {
+        on_a_node(move |fixture| async move {
+            let (mut member, epoch) = member_with_four_jobs(&fixture).await;
+            for _ in 0..2 {
+                assert!(!reports(&fixture, "awaited_workers").await);
+                send_heartbeats(&fixture, &member, epoch, 7).await;
+                if renews {
+                    assert_eq!(member.acknowledge(1, 4, &[RENEW]).await, 0);
+                }
+            }
+            assert_eq!(reports(&fixture, "awaited_workers").await, !renews);
+            assert_eq!(member.acknowledge(1, 4, &[ACCEPT]).await, 0);
+            wait(&fixture, 6).await;
+            assert!(!reports(&fixture, "awaited_workers").await);
+        });
+    }
+}
+
+#[test]
+fn the_node_logs_the_address_of_a_member_that_has_left_only_if_it_stays_connected() {
+    log::capture();
+    for stays in [true, false] {
+        on_a_node(move |fixture| async move {
+            let member = late_member(&fixture, false).await;
+            let _member = stays.then_some(member);
+            wait(&fixture, 20).await;
+            let lines =
+                log::take().into_iter().filter(|line| line.get("message").contains("still connected"));
+            assert_eq!(lines.filter(|line| !line.get("peer").is_empty()).count(), usize::from(stays));
+        });
+    }
+}
+
+#[test]
 fn a_fetch_that_accepts_a_job_of_a_backlog_gets_the_next_one_but_never_the_accepted_one() {
     on_a_node(|fixture| async move {
         let (mut member, _) = new_java_member(&fixture, 13).await;
