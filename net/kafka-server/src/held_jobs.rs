@@ -39,6 +39,8 @@ pub(crate) struct HeldJobs {
     pub(crate) time_max: Duration,
     /// The longest pause between two polls, unless the client ends it earlier by leaving its group.
     pub(crate) pause_max: Duration,
+    /// The longest time for which the worker has held earlier jobs without polling, and stayed in its group.
+    pub(crate) survived: Duration,
     pub(crate) link: Link,
     pub(crate) observed: Observed,
 }
@@ -93,10 +95,15 @@ impl HeldJobs {
         self.observed.polled_at.since(self.sent_at) + self.time_to_run()
     }
 
+    pub(crate) fn since_poll(&self, now: Mono) -> Duration {
+        now.since(self.sent_at.max(self.observed.polled_at))
+    }
+
     /// Whether its jobs may each be shorter than their lock, but together have outlasted it since its last poll.
+    /// A worker that always takes that long is not late, or it would hold up every restart.
     pub(crate) fn is_late(&self, now: Mono) -> bool {
-        let since_poll = now.since(self.sent_at.max(self.observed.polled_at));
-        since_poll > self.lock && since_poll <= self.time_to_run()
+        let since_poll = self.since_poll(now);
+        since_poll > self.lock.max(self.survived * 5 / 4) && since_poll <= self.time_to_run()
     }
 
     /// The time for which the jobs may have waited for the application's next poll. A client still fetches after a
@@ -188,6 +195,7 @@ mod tests {
             lock,
             time_max: 16 * lock,
             pause_max: TIME_FOR_JOBS_MAX,
+            survived: Duration::ZERO,
             link: Link::Open,
             observed: Observed::default(),
         };

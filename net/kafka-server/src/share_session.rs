@@ -57,6 +57,8 @@ pub(crate) struct ShareSession {
     pub(crate) java: JavaWorker,
     /// What the lock keeper needs, while the member holds jobs of an ordered queue.
     pub(crate) held: Option<HeldJobs>,
+    /// [`HeldJobs::survived`] for its next jobs.
+    pub(crate) survived: Duration,
 }
 
 impl ShareSessions {
@@ -144,6 +146,7 @@ impl ShareSession {
             pace: WorkerPace::default(),
             java: JavaWorker::default(),
             held: None,
+            survived: Duration::ZERO,
         }
     }
 

@@ -80,11 +80,21 @@ pub(super) fn restart_blocker<'a>(shards: impl Iterator<Item = &'a Value>) -> Op
         (
             "awaited_workers",
             "a worker has held ordered jobs for longer than queue.lock.ms, or since a change of their leader, and a \
-             restart can reorder them; wait until it has finished them",
+             restart can reorder them; wait until it has finished them. If that keeps happening, raise queue.lock.ms",
         ),
     ];
     let blocker = blockers.into_iter().find(|(key, _)| all.iter().any(|risks| !risks[key][0].is_null()));
     blocker.map(|(_, text)| text.to_owned())
+}
+
+/// The partitions behind [`restart_blocker`] that no other warning names.
+pub(super) fn restart_warnings<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
+    let queues = shards.filter_map(|shard| shard["queue_risks"].as_object()).flatten();
+    let warning = |(queue, risks): (&String, &Value)| {
+        let partition = risks["awaited_workers"][0].as_u64()?;
+        Some(format!("a restart waits for a worker of {queue}/{partition}"))
+    };
+    queues.filter_map(warning).collect()
 }
 
 fn of_settings(shards: &[&Value]) -> impl Iterator<Item = String> {

@@ -58,9 +58,10 @@ fn a_departed_worker_with_ordered_jobs_forbids_restarts_without_naming_its_queue
 }
 
 #[test]
-fn an_awaited_worker_forbids_restarts_without_a_warning() {
+fn an_awaited_worker_forbids_restarts_and_only_their_check_warns() {
     let cluster = cluster(|all| all[1]["queue_risks"] = json!({ "payments": { "awaited_workers": [3] } }));
     assert_eq!((results(&cluster), cluster.warnings().len()), ((true, vec![]), 0));
+    assert!(cluster.verdict(Check::Restart(None)).unwrap().warnings.concat().contains("payments/3"));
 }
 
 #[test]

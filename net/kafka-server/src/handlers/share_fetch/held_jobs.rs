@@ -33,6 +33,7 @@ pub(super) fn keep<B: IoBackend>(
         lock,
         time_max: session.pace.time_for_jobs(lock, brokers_in_parallel(context, &request.group)),
         pause_max: if limits_pauses { HELD_MAX } else { TIME_FOR_JOBS_MAX },
+        survived: session.survived,
         link: Link::Open,
         observed: Observed::default(),
     };
@@ -49,8 +50,11 @@ pub(super) fn record_poll<B: IoBackend>(context: &RequestContext<B>, session: &S
 
 /// The session has no more jobs.
 pub(super) fn forget<B: IoBackend>(context: &RequestContext<B>, session: &mut ShareSession) {
-    if session.held.take().is_some() {
-        context.server.lock_keeper.forget(session.holder.connection);
+    if session.held.take().is_some()
+        && let Some(jobs) = context.server.lock_keeper.forget(session.holder.connection)
+        && !jobs.has_left()
+    {
+        session.survived = session.survived.max(jobs.since_poll(context.server.backend().now()));
     }
 }
 

@@ -354,6 +354,23 @@ fn the_status_reports_a_fetch_that_outlasts_one_lock_time_unless_its_member_rene
 }
 
 #[test]
+fn the_status_does_not_report_a_member_whose_fetches_usually_outlast_one_lock_time() {
+    on_a_node(|fixture| async move {
+        let (mut member, epoch) = member_with_four_jobs(&fixture).await;
+        // It then gets all that it requests, however slow it is.
+        assert_eq!(member.acknowledge(1, 4, &[RENEW]).await, 0);
+        send_heartbeats(&fixture, &member, epoch, 20).await;
+        assert_eq!(member.acknowledge(1, 4, &[ACCEPT]).await, 0);
+        fixture.produce(0, 4).await;
+        assert_eq!(member.acquire(500, 100).await, [(0, 5, 8, 1)]);
+        send_heartbeats(&fixture, &member, epoch, 22).await;
+        assert!(!reports(&fixture, "awaited_workers").await);
+        send_heartbeats(&fixture, &member, epoch, 6).await;
+        assert!(reports(&fixture, "awaited_workers").await);
+    });
+}
+
+#[test]
 fn the_node_logs_the_address_of_a_member_that_has_left_only_if_it_stays_connected() {
     log::capture();
     for stays in [true, false] {
