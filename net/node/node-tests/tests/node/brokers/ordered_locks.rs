@@ -252,25 +252,26 @@ fn a_new_leader_reports_that_it_awaits_a_member_until_that_has_got_its_jobs_agai
 }
 
 #[test]
-fn a_member_that_leaves_after_a_change_of_the_leader_keeps_its_jobs_while_it_stays_connected() {
-    on_three(31, move |three| async move {
-        let mut member = busy_member(&three).await;
-        let leader = three.leader(TOPIC).await;
-        let survivor = others(leader)[0];
-        three.kill(leader);
-        member.client = three.client(survivor).await;
-        for _ in 0..20 {
-            three.backend.sleep(SECOND).await;
-            member.join(TOPIC).await;
-        }
-        assert!(!reports(&three, survivor, "departed_workers").await);
-        member.heartbeat(-1).await;
-        // That is longer than the node's limit for idle connections.
-        three.backend.sleep(700 * SECOND).await;
-        assert!(!has_free_job(&three, survivor).await);
-        assert!(reports(&three, survivor, "departed_workers").await);
-        drop(member);
-        three.backend.sleep(7 * SECOND).await;
-        assert!(has_free_job(&three, survivor).await);
-    });
+fn a_member_that_leaves_after_a_change_of_the_leader_keeps_its_jobs_unless_it_disconnects_at_once() {
+    for (seconds, keeps_jobs) in [(700, true), (2, false)] {
+        on_three(31, move |three| async move {
+            let mut member = busy_member(&three).await;
+            let leader = three.leader(TOPIC).await;
+            let survivor = others(leader)[0];
+            three.kill(leader);
+            member.client = three.client(survivor).await;
+            for _ in 0..20 {
+                three.backend.sleep(SECOND).await;
+                member.join(TOPIC).await;
+            }
+            assert!(!reports(&three, survivor, "departed_workers").await);
+            member.heartbeat(-1).await;
+            three.backend.sleep(seconds * SECOND).await;
+            assert!(reports(&three, survivor, "departed_workers").await);
+            drop(member);
+            three.backend.sleep(20 * SECOND).await;
+            assert_eq!(has_free_job(&three, survivor).await, !keeps_jobs);
+            assert_eq!(reports(&three, survivor, "departed_workers").await, keeps_jobs);
+        });
+    }
 }
