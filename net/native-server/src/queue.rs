@@ -158,10 +158,19 @@ impl<B: IoBackend> Connection<B> {
         self.acquired_from.take().into_iter().for_each(|raft_group| release(&self.context, raft_group));
     }
 
-    /// Releases the records of the queues that the client may no longer consume, and so cannot acknowledge.
+    /// Releases the records of the queues that the client may no longer consume, and so cannot acknowledge. It
+    /// may still be running them, so those of an ordered queue stay until their locks or its connection end.
     pub(crate) fn release_revoked_workers(&self) {
+        let is_ordered = |raft_group| {
+            self.context
+                .shard
+                .view()
+                .partition(raft_group)
+                .is_some_and(|(topic, _)| topic.settings.orders_by_key())
+        };
         let is_revoked = |raft_group: &RaftGroupId| {
-            self.context.authorize_worker(&[*raft_group]).is_err_and(|error| is_denial(&error))
+            !is_ordered(*raft_group)
+                && self.context.authorize_worker(&[*raft_group]).is_err_and(|error| is_denial(&error))
         };
         let revoked: Vec<_> = self.acquired_from.borrow_mut().extract_if(.., is_revoked).collect();
         revoked.into_iter().for_each(|raft_group| release(&self.context, raft_group));

@@ -132,7 +132,14 @@ async fn authorize_share_session<B: IoBackend>(
 ) -> KafkaResult<()> {
     let Err(error) = context.authorize_group(api, &request.group) else { return Ok(()) };
     let session = sessions.share.borrow_mut().remove(request);
-    if let Some(session) = session {
+    if let Some(mut session) = session {
+        // It may still be running the jobs of an ordered queue, so they stay until their locks end.
+        if session.held.is_some() {
+            held_jobs::forget(context, &mut session);
+            let view = context.view();
+            let is_ordered = |id| view.partition(id).is_some_and(|(topic, _)| topic.settings.orders_by_key());
+            session.acquired_from.retain(|(_, raft_group)| !is_ordered(*raft_group));
+        }
         end_share_session(context, session, Duration::ZERO).await;
     }
     // Back off here, because clients retry immediately after any error.

@@ -85,6 +85,27 @@ fn a_revocation_ends_idle_reads_and_releases_held_records_and_a_new_grant_applie
 }
 
 #[test]
+fn a_revoked_worker_keeps_the_jobs_of_an_ordered_queue_until_their_locks_end() {
+    on_node(2, |s| async move {
+        s.add_user("app").await;
+        s.create_acls(vec![acl("app", Read, Topic, "jobs"), acl("app", Read, Group, "jobs")]).await;
+        let admin = s.native(1, 0, ADMIN).await;
+        let mut queue = new_topic("jobs", true);
+        queue.settings.push(("queue.order".into(), "key".into()));
+        admin.call(&queue).await.unwrap();
+        let topics = admin.call(&MetadataRequest { topics: vec!["jobs".into()] }).await.unwrap().topics;
+        let group = topics[0].partitions.iter().find(|partition| partition.shard.0 == 0).unwrap().group;
+        admin.produce(group, &["job"]).await.unwrap();
+        let worker = s.native(1, 0, "app").await;
+        assert_eq!(worker.call(&acquire(group, 1000)).await.unwrap().lent.len(), 1);
+
+        s.deny("app", Read, Topic, "jobs").await;
+        assert!(admin.call(&acquire(group, 25_000)).await.unwrap().lent.is_empty());
+        assert_eq!(admin.call(&acquire(group, 10_000)).await.unwrap().lent.len(), 1);
+    });
+}
+
+#[test]
 fn a_deleted_user_gets_no_further_push_even_while_observing() {
     on_node(3, |s| async move {
         s.add_user("app").await;
