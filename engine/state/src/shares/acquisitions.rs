@@ -449,7 +449,11 @@ impl Acquisitions {
         let mut states = Vec::new();
         let mut renewed = Vec::new();
         for (range, ack_type) in acknowledgements.iter().filter(|(range, _)| !range.is_empty()) {
-            if range.end > self.next {
+            // A worker must learn that another has finished its job, because the job's successors may be running.
+            let renews_lost_job = *ack_type == AcknowledgeType::Renew
+                && rules.order.by_key
+                && self.slots.gaps(range).next().is_some();
+            if range.end > self.next || renews_lost_job {
                 return Err(not_acquired(range));
             }
             let indexed = self.free_in_index(range, states.len())?;

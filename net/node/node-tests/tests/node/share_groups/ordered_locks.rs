@@ -371,6 +371,18 @@ fn the_status_does_not_report_a_member_whose_fetches_usually_outlast_one_lock_ti
 }
 
 #[test]
+fn the_renewal_of_a_job_that_another_member_has_finished_is_refused() {
+    on_a_node(|fixture| async move {
+        let (mut member, _) = new_java_member(&fixture, 1).await;
+        wait(&fixture, 20).await;
+        let mut other = fixture.member(TOPIC).await;
+        assert_eq!(other.acquire(1, 0).await, [(0, 0, 0, 2)]);
+        assert_eq!(other.acknowledge(0, 0, &[ACCEPT]).await, 0);
+        assert_eq!(member.acknowledge(0, 0, &[RENEW]).await, INVALID_RECORD_STATE);
+    });
+}
+
+#[test]
 fn the_node_logs_the_address_of_a_member_that_has_left_only_if_it_stays_connected() {
     log::capture();
     for stays in [true, false] {
