@@ -75,8 +75,8 @@ pub(super) async fn step<B: IoBackend>(
     }
     let is_named = |topic: &str| names.is_empty() || names.iter().any(|name| name == topic);
     if from.is_none() && mirror.phase == MirrorPhase::Running {
-        result.differences = Box::pin(surroundings::compare(manager, &is_named)).await?;
-        result.not_compared = surroundings::not_compared(manager)?;
+        (result.differences, result.not_compared) =
+            Box::pin(surroundings::compare(manager, &is_named)).await?;
     }
     let client = manager.client();
     let view = context.view()?;

@@ -75,6 +75,8 @@ pub(in crate::manager) struct Outcome {
     pub(in crate::manager) warnings: Vec<String>,
     /// Notices that only a promotion shows.
     pub(super) remarks: Vec<String>,
+    /// A note on each matching group that has consumed only in this cluster, if the round has looked for them.
+    pub(in crate::manager) own_groups: Vec<String>,
 }
 
 impl Outcome {

@@ -17,11 +17,11 @@ use flumen_model::security::AclFilter;
 use std::sync::Arc;
 
 /// Runs a round, and returns what still differs in the topics, their settings and replicas, the groups and
-/// the rights.
+/// the rights. It also returns what it has not compared.
 pub(super) async fn compare<B: IoBackend>(
     manager: &Manager<B>,
     is_named: &impl Fn(&str) -> bool,
-) -> Result<Vec<String>> {
+) -> Result<(Vec<String>, Vec<String>)> {
     let _turn = manager.take_turn().await?;
     let source = manager.topics.run(manager, true).await?;
     let topics =
@@ -52,7 +52,9 @@ pub(super) async fn compare<B: IoBackend>(
     Box::pin(manager.security.run(manager)).await;
     differences.extend(manager.security.warnings());
     differences.extend(Box::pin(security::changed_acls(manager)).await?);
-    Ok(status::shortened(differences))
+    let mut skipped = not_compared(manager)?;
+    skipped.extend(status::shortened(offsets.own_groups.clone()));
+    Ok((status::shortened(differences), skipped))
 }
 
 async fn compare_settings<B: IoBackend>(
@@ -91,7 +93,7 @@ async fn compare_settings<B: IoBackend>(
 }
 
 /// What the mirror does not copy, and so is not compared.
-pub(super) fn not_compared<B: IoBackend>(manager: &Manager<B>) -> Result<Vec<String>> {
+fn not_compared<B: IoBackend>(manager: &Manager<B>) -> Result<Vec<String>> {
     let mirror = manager.mirror()?;
     let copied = security::copied_acls(manager)?.len();
     let compares_acls = copied > 0 || mirror.options.follows_acls;
@@ -120,6 +122,15 @@ pub(in crate::manager) async fn without_records<B: IoBackend>(
     differences.extend(compare_settings(context, &client, &source, topics).await?);
     differences.extend(compare_starts(context, &client, &source, topics).await?);
     differences.extend(Box::pin(security::changed_acls(manager)).await?);
+    let is_queue =
+        |topic: &&Arc<Topic>| topic.active_link().is_some_and(|link| link.source_settings.is_queue());
+    differences.extend(topics.iter().find(is_queue).map(|queue| {
+        format!(
+            "the mirror cannot see native workers at the source, as of queue {}; stop them, or their running jobs \
+             run on both sides. `flumen queue stats` there must show none",
+            queue.name
+        )
+    }));
     Ok(status::shortened(differences))
 }
 

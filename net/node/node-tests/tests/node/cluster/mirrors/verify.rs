@@ -96,6 +96,33 @@ fn records_that_either_side_has_deleted_before_their_time_are_a_difference() {
 }
 
 #[test]
+fn verify_names_a_group_that_has_consumed_only_here() {
+    with_kafka(|sites| async move {
+        sites.log(0).write(&["a", "b"]);
+        sites.kafka.borrow_mut().committed = -1;
+        sites.create().await;
+        sites.nodes.commit("t", 1, ("", -1)).await;
+        let step = sites.run(Operation::Verify { name: name(), topics: Vec::new(), from: None }).await;
+        let report = step.unwrap().verification.unwrap();
+        let lines = [report.differences, report.not_compared].concat().concat();
+        assert!(lines.contains("billing") && lines.contains("continues at 1 here"), "{lines}");
+    });
+}
+
+#[test]
+fn the_dry_run_says_that_it_cannot_see_the_native_workers_of_a_queue() {
+    for is_queue in ["true", "false"] {
+        with_kafka(move |sites| async move {
+            sites.kafka.borrow_mut().settings.insert("queue", is_queue);
+            sites.log(0).write(&["a"]);
+            sites.create().await;
+            let warnings = sites.check_promotion().await.warnings.concat();
+            assert_eq!(warnings.contains("native workers"), is_queue == "true", "{warnings}");
+        });
+    }
+}
+
+#[test]
 fn the_dry_run_names_a_committed_offset_beyond_the_end_of_the_source() {
     with_kafka(|sites| async move {
         sites.log(0).write(&["a", "b"]);
