@@ -26,11 +26,11 @@ pub use risks::QueueRisks;
 
 use crate::partition::IndexBudget;
 use crate::shard::ShardHandle;
-use flumen_io::IoBackend;
 use flumen_io::local::Notify;
+use flumen_io::{IoBackend, Mono};
 use flumen_model::RaftGroupId;
 use queue_depth::QueueDepths;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -44,6 +44,8 @@ pub struct SharePartitions<B: IoBackend> {
     dead_letters_pending: Notify,
     /// Notified while workers hold locks from an earlier leader.
     locks_inherited: Notify,
+    /// Until this time, Kafka members may hold jobs that they must get again.
+    resumable_until: Cell<Mono>,
     queue_depths: QueueDepths,
     indexers: indexer::Indexers,
     index_budget: Rc<IndexBudget>,
@@ -60,6 +62,7 @@ impl<B: IoBackend> SharePartitions<B> {
             more: Notify::default(),
             dead_letters_pending: Notify::default(),
             locks_inherited: Notify::default(),
+            resumable_until: Cell::default(),
             queue_depths: QueueDepths::default(),
             indexers: Default::default(),
             index_budget: IndexBudget::new(shard.limits.job_index_bytes),

@@ -437,6 +437,7 @@ impl<B: IoBackend> SharePartitions<B> {
             (acquisitions.extend_locks(connection, now.mono, extension), rules.lock)
         })?;
         let Some((held, lock)) = held else { return Ok(false) };
+        self.note_resumable_locks();
         if held == HeldLocks::Exceeded {
             self.lock_expiries.borrow_mut().record_exceeded(partition.raft_group(), lock, now.mono);
         }

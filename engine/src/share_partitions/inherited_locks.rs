@@ -2,15 +2,44 @@
 
 use super::SharePartitions;
 use crate::partition::{Partition, offer_jobs_again};
-use crate::shares::{Liveness, Member};
+use crate::shares::{Holder, Liveness, Member};
 use flumen_io::IoBackend;
-use flumen_model::Offset;
+use flumen_model::{Offset, RaftGroupId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+/// Locks that a member may resume are seen several times within this time, for as long as they exist.
+const RESUMABLE_FOR: Duration = Duration::from_secs(3);
+
 impl<B: IoBackend> SharePartitions<B> {
+    /// Notes that a partition has locks from an earlier leader, or perhaps from an earlier session.
+    pub(super) fn note_resumable_locks(&self) {
+        self.resumable_until.set(self.shard.backend.now().plus(RESUMABLE_FOR));
+    }
+
+    /// A Kafka member's partitions, starting with those from which it gets jobs again. On a backlog, any other
+    /// would fill its fetch, and the keys of those jobs would wait. `None` if the order need not change.
+    pub fn resumable_first(
+        &self,
+        raft_groups: &[RaftGroupId],
+        share: &str,
+        member: Holder,
+    ) -> Option<Vec<RaftGroupId>> {
+        if raft_groups.len() < 2 || self.shard.backend.now() >= self.resumable_until.get() {
+            return None;
+        }
+        let resumes = |raft_group: &RaftGroupId| {
+            self.shard.partition(*raft_group).is_ok_and(|partition| {
+                self.with_index(&partition, share, |jobs| jobs.can_resume(member)) == Ok(Some(true))
+            })
+        };
+        let (mut ordered, others): (Vec<_>, Vec<_>) = raft_groups.iter().copied().partition(resumes);
+        ordered.extend(others);
+        Some(ordered)
+    }
+
     /// Waits until partitions have inherited locks, and returns those partitions by share group. `None`
     /// when the shard ends.
     pub async fn wait_for_inherited_locks(&self) -> Option<BTreeMap<Box<str>, Vec<Rc<Partition<B>>>>> {

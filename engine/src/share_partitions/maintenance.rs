@@ -163,6 +163,7 @@ impl<B: IoBackend> SharePartitions<B> {
             let state =
                 partition.with_acquisitions(&share, self.delivery_time(), |acquisitions, bounds, _| {
                     if acquisitions.has_inherited_locks() {
+                        self.note_resumable_locks();
                         self.locks_inherited.notify_one();
                     }
                     let is_trimmed = bounds.start < acquisitions.forgettable_to(bounds.log_start);

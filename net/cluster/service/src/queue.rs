@@ -137,7 +137,13 @@ impl<B: IoBackend> ShardService<B> {
             resumes: matches!(mode, AcquireMode::Shared { .. }),
         };
         let mut pending = Vec::new();
-        for (index, &raft_group) in request.raft_groups.iter().enumerate() {
+        let reordered = match mode {
+            AcquireMode::Native => None,
+            AcquireMode::Shared { share, .. } => {
+                self.shard.jobs().shares.resumable_first(&request.raft_groups, &share.name, request.holder)
+            }
+        };
+        for (index, &raft_group) in reordered.as_ref().unwrap_or(&request.raft_groups).iter().enumerate() {
             if index % YIELD_EVERY_PARTITIONS == YIELD_EVERY_PARTITIONS - 1 {
                 self.shard.backend().yield_now().await;
             }

@@ -310,7 +310,12 @@ impl IndexedJobs<'_> {
     /// Kafka's clients drop the acknowledgements of those, so their keys would wait until the locks expire.
     /// No other worker may have them, because the member may still be running them.
     pub fn resume(&mut self, member: Option<Holder>) {
-        self.resumed = member.filter(|member| self.inherited_by(*member).next().is_some());
+        self.resumed = member.filter(|member| self.can_resume(*member));
+    }
+
+    /// Whether [`Self::resume`] has a job for a member.
+    pub fn can_resume(&self, member: Holder) -> bool {
+        self.inherited_by(member).next().is_some()
     }
 
     /// Whether a worker still holds a job from an earlier leader.

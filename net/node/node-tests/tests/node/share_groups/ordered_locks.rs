@@ -383,6 +383,30 @@ fn the_renewal_of_a_job_that_another_member_has_finished_is_refused() {
 }
 
 #[test]
+fn a_member_that_has_reconnected_gets_its_job_again_before_the_backlog_of_other_partitions() {
+    for partition in [0, 7, 15] {
+        on_a_node(move |fixture| async move {
+            fixture
+                .create(16, &[QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")])
+                .await;
+            fixture.produce(partition, 1).await;
+            let mut member = fixture.member(TOPIC).await;
+            let epoch = member.heartbeat(0).await.member_epoch;
+            assert_eq!(member.acquire(1, 500).await, [(partition, 0, 0, 1)]);
+            for other in (0..16).filter(|other| *other != partition) {
+                fixture.produce(other, 9).await;
+            }
+            member.client = KafkaClient::connect(&fixture.backend).await;
+            member.epoch = 0;
+            send_heartbeats(&fixture, &member, epoch, 2).await;
+            // Each fetch starts at another of the two shards.
+            let jobs = [member.acquire(1, 100).await, member.acquire(1, 100).await].concat();
+            assert!(jobs.contains(&(partition, 0, 0, 1)), "{jobs:?}");
+        });
+    }
+}
+
+#[test]
 fn the_node_logs_the_address_of_a_member_that_has_left_only_if_it_stays_connected() {
     log::capture();
     for stays in [true, false] {
