@@ -22,7 +22,7 @@ use flumen_access::Resource;
 use flumen_engine::activity::Traffic;
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::metadata::Topic;
-use flumen_engine::shares::{Member, Rules, Share};
+use flumen_engine::shares::{Acquired, Member, Rules, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::share::{KafkaError, SharePartition, ShareReply, ShareRequest};
@@ -298,10 +298,7 @@ async fn acquire<B: IoBackend>(
     let wait =
         if is_whole { isolation::limit_wait(context, session, wait_of(request)) } else { Duration::ZERO };
     let wait = if is_ordered { unsent::limit_ordered_wait(session, wait) } else { wait };
-    let mut found = AcquireOutcome::default();
-    if !pending.is_empty() {
-        found = context.router().acquire_shared(&acquire_request, Duration::ZERO).await;
-    }
+    let mut found = pending.acquire_meanwhile(context, &acquire_request).await;
     if found.acquired.is_empty() {
         // The successors of the accepted jobs become ready with this commit.
         pending.finish(context, &request.group, session, reply).await;
@@ -319,8 +316,7 @@ async fn acquire<B: IoBackend>(
     context.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
     let has_jobs = !found.acquired.is_empty();
     if is_ordered {
-        let ranges = found.acquired.iter().flat_map(|records| &records.acquired);
-        let jobs = ranges.map(|range| range.end.0 - range.first.0).sum();
+        let jobs = found.acquired.iter().map(|records| count_of(&records.acquired)).sum();
         session.pace.record_fetch(jobs, requested, context.server.backend().now());
         java::record_sent(context, session, &found.acquired, &names);
     }
@@ -352,7 +348,7 @@ fn add_to_reply<B: IoBackend>(
         let part = reply.part(names[&raft_group]);
         part.acquired =
             acquired.iter().map(|acquired| (acquired.first..acquired.end, acquired.deliveries)).collect();
-        let count = acquired.iter().map(|range| range.end.0 - range.first.0).sum();
+        let count = count_of(&acquired);
         session.pace.record_sent(count, session.lock(), context.server.backend().now());
         context.traffic.sent(context.shard(), raft_group, Traffic::acquired(&records, count));
         part.records = records;
@@ -413,6 +409,10 @@ async fn load_group<B: IoBackend>(
     session.group = described.map(|group| group.stored).unwrap_or_default();
     session.isolation_valid_until = valid_until;
     true
+}
+
+fn count_of(acquired: &[Acquired]) -> u64 {
+    acquired.iter().map(|range| range.end.0 - range.first.0).sum()
 }
 
 fn wait_of(request: &ShareRequest) -> Duration {

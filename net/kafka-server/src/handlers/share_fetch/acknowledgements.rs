@@ -9,10 +9,11 @@ use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::share::{KafkaError, SharePartition, ShareReply, ShareRequest};
 use flumen_model::{Offset, Result};
-use flumen_rpc::{Acknowledge, AcknowledgeShared};
+use flumen_rpc::{Acknowledge, AcknowledgeShared, AcquireOutcome, ShareAcquireParams};
 use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
+use std::time::Duration;
 
 /// The acknowledgements that a partition has not responded to.
 struct PartitionCall {
@@ -70,8 +71,16 @@ impl PendingAcknowledgements {
         pending
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Acquires the jobs that are ready while acknowledgements are pending; none if they have all finished.
+    pub(super) async fn acquire_meanwhile<B: IoBackend>(
+        &self,
+        context: &RequestContext<B>,
+        params: &ShareAcquireParams,
+    ) -> AcquireOutcome {
+        if self.0.is_empty() {
+            return AcquireOutcome::default();
+        }
+        context.router().acquire_shared(params, Duration::ZERO).await
     }
 
     /// Waits for the partitions, and adds their errors to the reply.
