@@ -236,6 +236,9 @@ impl Acquisitions {
                 let start = (*since).max(*busy_until);
                 let to = to.min(start.plus(held_max.max(*lock))).min(since.plus(HELD_MAX));
                 self.recent_risks.extend(until, to, (start, *lock), now);
+                if is_late {
+                    self.recent_risks.record_late(start, now);
+                }
                 let is_exceeded = !by.is_zero() && now.since(start) > expected.max(*lock);
                 held = held.max(if is_exceeded { HeldLocks::Exceeded } else { HeldLocks::InTime });
                 extended.push((range.clone(), slot));
@@ -247,9 +250,6 @@ impl Acquisitions {
         }
         if has_left && owner.is_some() {
             self.recent_risks.record_departed(now);
-        }
-        if is_late && owner.is_some() {
-            self.recent_risks.record_awaited(now);
         }
         held
     }
@@ -352,12 +352,15 @@ impl Acquisitions {
                 if has_left {
                     self.recent_risks.record_departed(now);
                 }
-                // A Java worker that renews a job keeps polling, and so stays in its group.
-                if !alive_for.is_zero() && *busy_until <= now {
-                    self.recent_risks.record_awaited(now);
-                }
                 let for_jobs = if will_return { *lock * JOBS_PER_FETCH } else { Duration::ZERO };
                 let start = (*since).max(*busy_until);
+                if !alive_for.is_zero() {
+                    self.recent_risks.record_late(start, now);
+                    // A new coordinator needs some seconds to learn that a worker has left.
+                    if now.since(*since) < DISCONNECT_GRACE {
+                        self.recent_risks.record_awaited(now);
+                    }
+                }
                 let latest = start.plus(for_jobs.max(TIME_FOR_JOBS_MAX)).min(since.plus(HELD_MAX));
                 self.recent_risks.extend(until, now.plus(alive_for).min(latest), (start, *lock), now);
                 extended.push((range.clone(), slot));

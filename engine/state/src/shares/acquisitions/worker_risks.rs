@@ -6,6 +6,9 @@ use std::time::Duration;
 
 /// A risk ends this long after the last extension that has shown it.
 const ENDS_AFTER: Duration = Duration::from_secs(5);
+/// A restart waits for a fetch of this age. Twice this time, for one change of the leader, is still below the default
+/// `max.poll.interval.ms`. With a lower limit, a large healthy fleet always has a worker to wait for.
+const AWAITED_AFTER: Duration = Duration::from_secs(120);
 
 /// The current risks of a partition.
 #[derive(Clone, Copy, Debug, Default)]
@@ -14,8 +17,8 @@ pub struct WorkerRisks {
     pub has_long_fetch: bool,
     /// A worker that has left its group holds locks. It would not reconnect after a restart.
     pub has_departed_worker: bool,
-    /// A worker may leave its group during a restart. Its fetch has outlasted one lock time, or is from an earlier
-    /// leader and so of unknown age.
+    /// A worker may leave its group during a restart. Its fetch has outlasted [`AWAITED_AFTER`], or the leader is
+    /// too new to know whether the worker has left.
     pub has_awaited_worker: bool,
 }
 
@@ -38,6 +41,13 @@ impl RecentRisks {
 
     pub(super) fn record_departed(&mut self, now: Mono) {
         self.departed = now.plus(ENDS_AFTER);
+    }
+
+    /// Notes a live worker's lock that has run since `start`.
+    pub(super) fn record_late(&mut self, start: Mono, now: Mono) {
+        if now.since(start) > AWAITED_AFTER {
+            self.record_awaited(now);
+        }
     }
 
     pub(super) fn record_awaited(&mut self, now: Mono) {

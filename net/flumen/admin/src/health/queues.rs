@@ -79,8 +79,8 @@ pub(super) fn restart_blocker<'a>(shards: impl Iterator<Item = &'a Value>) -> Op
         ),
         (
             "awaited_workers",
-            "a worker has held ordered jobs for longer than queue.lock.ms, or since a change of their leader, and a \
-             restart can reorder them; wait until it has finished them. If that keeps happening, raise queue.lock.ms",
+            "a Kafka worker has held ordered jobs for over two minutes, or their leader has just changed, and a \
+             restart can reorder them; wait. If that keeps happening, lower the workers' max.poll.records",
         ),
     ];
     let blocker = blockers.into_iter().find(|(key, _)| all.iter().any(|risks| !risks[key][0].is_null()));

@@ -229,17 +229,20 @@ async fn reports(three: &Three, survivor: i32, risk: &str) -> bool {
 }
 
 #[test]
-fn a_new_leader_reports_that_it_awaits_a_member_until_that_has_got_its_jobs_again() {
+fn a_new_leader_awaits_a_member_for_some_seconds_and_again_after_two_minutes() {
     on_three(31, move |three| async move {
         let mut member = busy_member(&three).await;
         let leader = three.leader(TOPIC).await;
         let survivor = others(leader)[0];
         three.kill(leader);
         member.client = three.client(survivor).await;
-        for second in 0..30 {
+        for second in 0..140 {
             three.backend.sleep(SECOND).await;
             member.join(TOPIC).await;
-            assert!(second < 4 || reports(&three, survivor, "awaited_workers").await, "{second}");
+            if [4, 7, 20, 110, 139].contains(&second) {
+                let is_awaited = reports(&three, survivor, "awaited_workers").await;
+                assert_eq!(is_awaited, !(20..=110).contains(&second), "{second}");
+            }
         }
         let leader = three.metadata(survivor, &[TOPIC]).await.unwrap().leaders()[0];
         let mut session = member.session_for(three.client(leader).await, 0);

@@ -136,9 +136,8 @@ fn a_member_that_has_renewed_a_job_after_a_reconnect_does_not_get_it_once_more()
     });
 }
 
-/// A member that holds 16 jobs with locks of a minute. After 30 s it has left its group, as a client does whose
-/// fetch outlasts its `max.poll.interval.ms`.
-async fn late_member(fixture: &Fixture, is_java: bool) -> Member {
+/// A member that holds 16 jobs with locks of a minute, and its heartbeat epoch.
+async fn member_with_sixteen_jobs(fixture: &Fixture, is_java: bool) -> (Member, i32) {
     fixture.create(1, &[QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "60000")]).await;
     fixture.produce(0, 21).await;
     let mut member = fixture.member(TOPIC).await;
@@ -147,6 +146,13 @@ async fn late_member(fixture: &Fixture, is_java: bool) -> Member {
     }
     let epoch = member.heartbeat(0).await.member_epoch;
     member.take_sixteen_jobs().await;
+    (member, epoch)
+}
+
+/// Such a member that has left its group after 30 s, as a client does whose fetch outlasts its
+/// `max.poll.interval.ms`.
+async fn late_member(fixture: &Fixture, is_java: bool) -> Member {
+    let (member, epoch) = member_with_sixteen_jobs(fixture, is_java).await;
     send_heartbeats(fixture, &member, epoch, 30).await;
     assert_eq!(member.heartbeat(-1).await.error_code, 0);
     member
@@ -334,19 +340,19 @@ fn the_status_reports_a_member_that_has_left_for_as_long_as_it_holds_jobs() {
 }
 
 #[test]
-fn the_status_reports_a_fetch_that_outlasts_one_lock_time_unless_its_member_renews() {
+fn the_status_reports_a_fetch_that_outlasts_two_minutes_unless_its_member_renews() {
     for renews in [false, true] {
         on_a_node(move |fixture| async move {
-            let (mut member, epoch) = member_with_four_jobs(&fixture).await;
-            for _ in 0..2 {
+            let (mut member, epoch) = member_with_sixteen_jobs(&fixture, false).await;
+            for _ in 0..3 {
                 assert!(!reports(&fixture, "awaited_workers").await);
-                send_heartbeats(&fixture, &member, epoch, 7).await;
+                send_heartbeats(&fixture, &member, epoch, 45).await;
                 if renews {
-                    assert_eq!(member.acknowledge(1, 4, &[RENEW]).await, 0);
+                    assert_eq!(member.acknowledge(5, 20, &[RENEW]).await, 0);
                 }
             }
             assert_eq!(reports(&fixture, "awaited_workers").await, !renews);
-            assert_eq!(member.acknowledge(1, 4, &[ACCEPT]).await, 0);
+            assert_eq!(member.acknowledge(5, 20, &[ACCEPT]).await, 0);
             wait(&fixture, 6).await;
             assert!(!reports(&fixture, "awaited_workers").await);
         });
@@ -354,18 +360,18 @@ fn the_status_reports_a_fetch_that_outlasts_one_lock_time_unless_its_member_rene
 }
 
 #[test]
-fn the_status_does_not_report_a_member_whose_fetches_usually_outlast_one_lock_time() {
+fn the_status_does_not_report_a_member_whose_fetches_are_usually_that_long() {
     on_a_node(|fixture| async move {
-        let (mut member, epoch) = member_with_four_jobs(&fixture).await;
+        let (mut member, epoch) = member_with_sixteen_jobs(&fixture, false).await;
         // It then gets all that it requests, however slow it is.
-        assert_eq!(member.acknowledge(1, 4, &[RENEW]).await, 0);
-        send_heartbeats(&fixture, &member, epoch, 20).await;
-        assert_eq!(member.acknowledge(1, 4, &[ACCEPT]).await, 0);
+        assert_eq!(member.acknowledge(5, 20, &[RENEW]).await, 0);
+        send_heartbeats(&fixture, &member, epoch, 150).await;
+        assert_eq!(member.acknowledge(5, 20, &[ACCEPT]).await, 0);
         fixture.produce(0, 4).await;
-        assert_eq!(member.acquire(500, 100).await, [(0, 5, 8, 1)]);
-        send_heartbeats(&fixture, &member, epoch, 22).await;
+        assert_eq!(member.acquire(500, 100).await, [(0, 21, 24, 1)]);
+        send_heartbeats(&fixture, &member, epoch, 180).await;
         assert!(!reports(&fixture, "awaited_workers").await);
-        send_heartbeats(&fixture, &member, epoch, 6).await;
+        send_heartbeats(&fixture, &member, epoch, 15).await;
         assert!(reports(&fixture, "awaited_workers").await);
     });
 }
