@@ -25,6 +25,16 @@ async fn busy_member(three: &Three) -> Member {
     member
 }
 
+/// A [`busy_member`] whose leader was killed, and the node to which it has reconnected.
+async fn member_of_a_killed_leader(three: &Three) -> (Member, i32) {
+    let mut member = busy_member(three).await;
+    let leader = three.leader(TOPIC).await;
+    let survivor = others(leader)[0];
+    three.kill(leader);
+    member.client = three.client(survivor).await;
+    (member, survivor)
+}
+
 async fn has_free_job(three: &Three, survivor: i32) -> bool {
     let leader = three.metadata(survivor, &[TOPIC]).await.unwrap().leaders()[0];
     let mut member = fixture_on(three, leader).await.member_on(three.client(leader).await, TOPIC).await;
@@ -208,11 +218,7 @@ fn a_job_in_a_java_members_buffer_stays_locked_while_it_runs_a_large_fetch_of_an
 fn a_member_keeps_its_jobs_from_an_earlier_leader_beyond_five_minutes_only_while_it_has_their_partition() {
     for is_assigned in [true, false] {
         on_three(31, move |three| async move {
-            let mut member = busy_member(&three).await;
-            let leader = three.leader(TOPIC).await;
-            let survivor = others(leader)[0];
-            three.kill(leader);
-            member.client = three.client(survivor).await;
+            let (member, survivor) = member_of_a_killed_leader(&three).await;
             for _ in 0..340 {
                 three.backend.sleep(SECOND).await;
                 member.join(if is_assigned { TOPIC } else { "other" }).await;
@@ -231,11 +237,7 @@ async fn reports(three: &Three, survivor: i32, risk: &str) -> bool {
 #[test]
 fn a_new_leader_awaits_a_member_for_some_seconds_and_again_after_two_minutes() {
     on_three(31, move |three| async move {
-        let mut member = busy_member(&three).await;
-        let leader = three.leader(TOPIC).await;
-        let survivor = others(leader)[0];
-        three.kill(leader);
-        member.client = three.client(survivor).await;
+        let (member, survivor) = member_of_a_killed_leader(&three).await;
         for second in 0..140 {
             three.backend.sleep(SECOND).await;
             member.join(TOPIC).await;
@@ -258,11 +260,7 @@ fn a_new_leader_awaits_a_member_for_some_seconds_and_again_after_two_minutes() {
 fn a_member_that_leaves_after_a_change_of_the_leader_keeps_its_jobs_unless_it_disconnects_at_once() {
     for (seconds, keeps_jobs) in [(700, true), (2, false)] {
         on_three(31, move |three| async move {
-            let mut member = busy_member(&three).await;
-            let leader = three.leader(TOPIC).await;
-            let survivor = others(leader)[0];
-            three.kill(leader);
-            member.client = three.client(survivor).await;
+            let (member, survivor) = member_of_a_killed_leader(&three).await;
             for _ in 0..20 {
                 three.backend.sleep(SECOND).await;
                 member.join(TOPIC).await;
