@@ -126,8 +126,8 @@ pub(in crate::manager) async fn without_records<B: IoBackend>(
         |topic: &&Arc<Topic>| topic.active_link().is_some_and(|link| link.source_settings.is_queue());
     differences.extend(topics.iter().find(is_queue).map(|queue| {
         format!(
-            "the mirror cannot see native workers at the source, as of queue {}; stop them, or their running jobs \
-             run on both sides. `flumen queue stats` there must show none",
+            "the mirror cannot see the native workers of queue {} or of other queues at the source; stop them, \
+             or their jobs run on both sides. `flumen queue stats` there must show no running job",
             queue.name
         )
     }));
