@@ -262,8 +262,21 @@ async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String], accept_loss
             .filter(|(topic, _)| is_named(names, topic))
             .map(|(topic, cause)| (topic.clone(), format!("{topic}: {cause}"))),
     );
-    let warnings = [offsets.notices(), of_security].map(status::shortened).concat();
+    let mut warnings = [offsets.notices(), of_security].map(status::shortened).concat();
+    warnings.extend(of_native_workers(&topics));
     Ok(Readiness { blockers, warnings, losses: status::shortened(offsets.losses().collect()) })
+}
+
+fn of_native_workers(topics: &[Arc<Topic>]) -> Option<String> {
+    let is_queue =
+        |topic: &&Arc<Topic>| topic.active_link().is_some_and(|link| link.source_settings.is_queue());
+    topics.iter().find(is_queue).map(|queue| {
+        format!(
+            "the mirror cannot see the native workers of queue {} or of other queues at the source; stop them, \
+             or their jobs run on both sides. `flumen queue stats` there must show no running job",
+            queue.name
+        )
+    })
 }
 
 fn of_offsets(offsets: &Outcome, topics: &[Arc<Topic>], depth: Depth) -> Blockers {

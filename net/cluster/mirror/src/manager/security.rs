@@ -105,11 +105,14 @@ impl SecuritySync {
             ));
         }
         let copied = copied_acls(manager)?;
-        for acl in copied.iter().filter(|acl| acl.permission == Permission::Deny) {
+        let all = Vec::from_iter(view.security().acls(&AclFilter::default()));
+        for acl in all.iter().filter(|acl| acl.permission == Permission::Deny) {
             if topics.iter().any(|topic| acls::is_about_writing(acl, topic.name.as_str())) {
+                let (origin, too) =
+                    if copied.contains(acl) { ("the copied", " too") } else { ("this cluster's own", "") };
                 notices.push(format!(
-                    "the copied ACL `{}` refuses producers here too; if it was meant for the cutover, remove it \
-                     with `flumen acl delete` after the promotion",
+                    "{origin} ACL `{}` refuses producers here{too}; if it was meant for the cutover, remove it with \
+                     `flumen acl delete` after the promotion",
                     acls::describe(acl)
                 ));
             }
@@ -117,7 +120,6 @@ impl SecuritySync {
         if !mirror.options.follows_acls {
             return Ok(notices);
         }
-        let all = Vec::from_iter(view.security().acls(&AclFilter::default()));
         for name in topics.iter().map(|topic| topic.name.as_str()) {
             if !name.starts_with(DEAD_LETTER_PREFIX) && !acls::allows_writing(&all, name) {
                 notices.push(format!(

@@ -5,14 +5,15 @@ mod keys;
 mod records;
 mod retention;
 mod surroundings;
+mod uncopied;
 
 pub(super) use surroundings::without_records;
 
 use super::client::SourceView;
 use super::{Manager, refusal, status};
-use crate::Context;
 use crate::api::{Verification, VerifyPosition};
 use crate::source::within;
+use crate::{Context, advice};
 use flumen_engine::metadata::{MirrorPhase, Topic};
 use flumen_io::IoBackend;
 use flumen_kafka::source::Bound;
@@ -52,12 +53,17 @@ impl SuspendedKeys {
 }
 
 /// The rule by which one side deletes a topic's records. After the promotion, they are this cluster's to delete.
-fn retention_of<B: IoBackend>(context: &Context<B>, topic: &Topic, side: Side) -> Retention {
+fn retention_of<B: IoBackend>(
+    context: &Context<B>,
+    topic: &Topic,
+    side: Side,
+    bytes: Option<u64>,
+) -> Retention {
     let Some(link) = topic.active_link() else { return Retention::Consumed };
     let (name, source) = (topic.name.as_str(), &link.source_settings);
     match side {
-        Side::Here => Retention::of(name, &context.shard.settings_of(topic), source),
-        Side::Source => Retention::of(name, source, source),
+        Side::Here => Retention::of(name, &context.shard.settings_of(topic), source, bytes),
+        Side::Source => Retention::of(name, source, source, bytes),
     }
 }
 
@@ -100,6 +106,13 @@ pub(super) async fn step<B: IoBackend>(
     );
     let first =
         all.partition_point(|(topic, number)| (topic.name.as_str(), *number) < (&from.topic, from.partition));
+    if all.is_empty() {
+        let alter = advice::command("mirror alter", &[&mirror.name], "--topics PATTERN");
+        result.differences.push(format!(
+            "the mirror has no topic, so nothing was compared; a pattern must match the whole name, and the source \
+             hides topics that its user may not describe. See {alter}"
+        ));
+    }
     result.partitions = all.len() as u64;
     result.done = 1.0;
     for (at, &(topic, number)) in all.iter().enumerate().skip(first) {
@@ -248,7 +261,7 @@ async fn compare_bounds<B: IoBackend>(pair: &PartitionPair<'_, B>) -> Result<Bou
     let (earlier, later) = (source_start.min(local.log_start), source_start.max(local.log_start));
     let (side, place) =
         if local.log_start == later { (Side::Here, "here") } else { (Side::Source, "at the source") };
-    let retention = pair.retention(side);
+    let retention = pair.retention(side).await?;
     let start = if matches!(retention, Retention::Size | Retention::Consumed) { later } else { earlier };
     let by_size = (retention == Retention::Size && earlier < later).then(|| {
         format!(

@@ -46,6 +46,10 @@ fn each_right_that_changes_on_either_side_is_reported() {
     ok(&copy, &format!("acl add {READ} --deny"));
     assert_output(&run(&copy, "mirror verify old"), 0, OWN);
 
+    ok(&copy, &format!("acl add {WRITE} --deny"));
+    assert!(output_text(&run(&copy, "mirror promote old --dry-run")).contains("this cluster's own ACL"));
+    ok(&copy, &format!("acl delete {WRITE} --deny"));
+
     ok(&source, &format!("acl add {WRITE} --deny"));
     ok(&copy, "mirror acls old");
     assert!(output_text(&run(&copy, "mirror promote old --dry-run")).contains("refuses producers here too"));

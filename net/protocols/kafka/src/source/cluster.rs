@@ -144,7 +144,7 @@ pub struct DescribeConfigs<'a>(pub ResourceKind, pub &'a [&'a str], pub Option<&
 pub type SourceSettings = (i16, Vec<SourceSetting>);
 
 /// An effective setting at a source.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SourceSetting {
     /// Its key.
     pub key: String,

@@ -16,7 +16,7 @@ use flumen_model::node::transactions::Isolation;
 use flumen_model::records::{self, Record};
 use flumen_model::{Code, Error, Offset, PartitionNumber, ProducerId, RaftGroupId, Result, UnixMillis};
 use flumen_rpc::mirror::{CopyReport, DescribeCopies};
-use flumen_rpc::{Fetch, FetchPart, FetchSource};
+use flumen_rpc::{DiskBytes, Fetch, FetchPart, FetchSource};
 use siphasher::sip::SipHasher24;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -162,8 +162,14 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         link.is_some_and(|link| link.source_settings.is_compacted()) && !self.topic.settings.names_job_order()
     }
 
-    pub(super) fn retention(&self, side: Side) -> Retention {
-        super::retention_of(self.context, self.topic, side)
+    pub(super) async fn retention(&self, side: Side) -> Result<Retention> {
+        let with_size = |bytes| super::retention_of(self.context, self.topic, side, bytes);
+        // The size of a tiered partition leaves out its remote records.
+        if with_size(None) != Retention::Size || self.context.shard.settings_of(self.topic).is_tiered() {
+            return Ok(with_size(None));
+        }
+        let sizes = status::call_leaders(self.context, vec![self.raft_group], DiskBytes).await?;
+        Ok(with_size(Some(sizes[&self.raft_group].clone()?)))
     }
 
     pub(super) async fn describe(&self) -> Result<CopyReport> {
@@ -182,7 +188,8 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         let next = theirs.next.min(own.next).min(range.end);
         let mut compared = Compared { next, ..Compared::default() };
         let both = [&theirs, &own].into_iter().flat_map(|side| side.records.range(range.start..next));
-        let [own_retention, their_retention] = [Side::Here, Side::Source].map(|side| self.retention(side));
+        let (own_retention, their_retention) =
+            (self.retention(Side::Here).await?, self.retention(Side::Source).await?);
         let (is_compacted, compares_keys, now) =
             (self.is_compacted(), self.compares_keys(), self.context.wall());
         for offset in BTreeSet::from_iter(both.map(|(offset, _)| *offset)) {

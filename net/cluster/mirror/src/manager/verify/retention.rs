@@ -12,7 +12,7 @@ pub(super) enum Retention {
     Forever,
     /// It deletes records of this age, in milliseconds.
     Age(u64),
-    /// It deletes by size, so a record of any age may be gone.
+    /// It deletes by size, and the partition may have reached the limit. So a record of any age may be gone.
     Size,
     /// The topic's consumers delete what they have finished.
     Consumed,
@@ -20,13 +20,22 @@ pub(super) enum Retention {
 
 impl Retention {
     /// The rule of the side with the settings `own`. The copy of a queue is a plain topic, which follows the
-    /// log start offset of its `source`.
-    pub(super) fn of(topic: &str, own: &TopicSettings, source: &TopicSettings) -> Retention {
+    /// log start offset of its `source`. `bytes` is the size of the copy, if it is known.
+    pub(super) fn of(
+        topic: &str,
+        own: &TopicSettings,
+        source: &TopicSettings,
+        bytes: Option<u64>,
+    ) -> Retention {
+        // A size limit leaves at least that size, and the copy has all that the side with the later start has. The
+        // margin is for its lag.
+        let may_have_reached =
+            |limit: u64| own.is_compacted() || bytes.is_none_or(|bytes| bytes >= limit / 2);
         if source.is_queue() || topic.starts_with(DEAD_LETTER_PREFIX) || topic.ends_with("-repartition") {
             Retention::Consumed
         } else if !own.deletes_by_retention() {
             Retention::Forever
-        } else if own.retention_bytes().is_some() {
+        } else if own.retention_bytes().is_some_and(may_have_reached) {
             Retention::Size
         } else {
             own.retention_ms().map_or(Retention::Forever, Retention::Age)

@@ -3,6 +3,7 @@
 use super::keys::Side;
 use super::retention::Retention;
 use super::retention_of;
+use super::uncopied::Uncopied;
 use crate::Context;
 use crate::api::GroupState;
 use crate::manager::client::{SourceClient, SourceView};
@@ -11,7 +12,7 @@ use crate::manager::settings::{translate, while_mirrored};
 use crate::manager::{Manager, replicas, security, status};
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
-use flumen_kafka::source::{Bound, ResourceKind};
+use flumen_kafka::source::{Bound, ResourceKind, SourceSettings};
 use flumen_model::Result;
 use flumen_model::security::AclFilter;
 use std::sync::Arc;
@@ -36,7 +37,9 @@ pub(super) async fn compare<B: IoBackend>(
             .map(|(topic, cause)| format!("{topic}: {cause}")),
     );
     differences.extend(compare_replicas(manager, &source, &topics)?);
-    differences.extend(compare_settings(&manager.context, &manager.client(), &source, &topics).await?);
+    let (settings, uncopied) =
+        compare_settings(&manager.context, &manager.client(), &source, &topics).await?;
+    differences.extend(settings);
     let offsets = manager.offsets.run(manager, &source, &topics, Depth::Complete).await?;
     differences.extend(offsets.failure.clone().into_iter().chain(offsets.losses()));
     for group in &offsets.groups {
@@ -53,26 +56,30 @@ pub(super) async fn compare<B: IoBackend>(
     differences.extend(manager.security.warnings());
     differences.extend(Box::pin(security::changed_acls(manager)).await?);
     let mut skipped = not_compared(manager)?;
+    skipped.extend(status::shortened(uncopied.into_lines()));
     skipped.extend(status::shortened(offsets.own_groups.clone()));
     Ok((status::shortened(differences), skipped))
 }
 
+/// Returns the differences in the copied settings, and those that the mirror leaves alone.
 async fn compare_settings<B: IoBackend>(
     context: &Context<B>,
     client: &SourceClient<B>,
     source: &SourceView,
     topics: &[Arc<Topic>],
-) -> Result<Vec<String>> {
+) -> Result<(Vec<String>, Uncopied)> {
     let topics = Vec::from_iter(topics.iter().filter(|topic| source.topic(topic.name.as_str()).is_some()));
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
     let mut differences = Vec::new();
-    let compare = async |at: usize, described| {
+    let mut uncopied = Uncopied::default();
+    let compare = async |at: usize, described: SourceSettings| {
+        let all = described.1.clone();
         // The round has reported an error.
-        let Ok((expected, theirs)) =
-            translate(described).and_then(|(settings, _)| Ok((while_mirrored(&settings)?, settings)))
-        else {
-            return;
-        };
+        let Ok((theirs, remarks)) = translate(described) else { return };
+        let Ok(expected) = while_mirrored(&theirs) else { return };
+        uncopied.add_source_settings(names[at], remarks);
+        uncopied.add_own_settings(topics[at], &expected, &all);
+        source.source_of(topics[at]).into_iter().for_each(|theirs| uncopied.add_replicas(topics[at], theirs));
         let own = context.shard.settings_of(topics[at]);
         // The limits of a queue may also have the values that they get while it is mirrored.
         let unexpected = expected.since(&own).0;
@@ -89,7 +96,7 @@ async fn compare_settings<B: IoBackend>(
         }
     };
     client.settings(ResourceKind::Topic, &names, compare).await?;
-    Ok(differences)
+    Ok((differences, uncopied))
 }
 
 /// What the mirror does not copy, and so is not compared.
@@ -119,18 +126,9 @@ pub(in crate::manager) async fn without_records<B: IoBackend>(
     let (context, client) = (&manager.context, manager.client());
     let source = client.metadata().await?;
     let mut differences = compare_replicas(manager, &source, topics)?;
-    differences.extend(compare_settings(context, &client, &source, topics).await?);
+    differences.extend(compare_settings(context, &client, &source, topics).await?.0);
     differences.extend(compare_starts(context, &client, &source, topics).await?);
     differences.extend(Box::pin(security::changed_acls(manager)).await?);
-    let is_queue =
-        |topic: &&Arc<Topic>| topic.active_link().is_some_and(|link| link.source_settings.is_queue());
-    differences.extend(topics.iter().find(is_queue).map(|queue| {
-        format!(
-            "the mirror cannot see the native workers of queue {} or of other queues at the source; stop them, \
-             or their jobs run on both sides. `flumen queue stats` there must show no running job",
-            queue.name
-        )
-    }));
     Ok(status::shortened(differences))
 }
 
@@ -172,7 +170,9 @@ async fn compare_starts<B: IoBackend>(
             // The promotion's own checks report a partition that is unavailable.
             let theirs = starts.of(topic.name.as_str(), partition.number);
             let (Ok(own), Ok(theirs)) = (&reports[&partition.raft_group], theirs) else { continue };
-            if own.log_start < theirs && retention_of(context, topic, Side::Source) == Retention::Forever {
+            if own.log_start < theirs
+                && retention_of(context, topic, Side::Source, None) == Retention::Forever
+            {
                 differences.push(format!(
                     "{}/{}: it starts at offset {} here, and at {theirs} at the source, and no retention explains that",
                     topic.name, partition.number, own.log_start

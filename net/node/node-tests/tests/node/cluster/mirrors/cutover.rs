@@ -239,7 +239,7 @@ fn verify_allows_for_retention_and_aborts_and_finds_another_record() {
         sites.log(0).transact(1, "aborted").abort(1, 0);
         (0..100).for_each(|_| _ = sites.log(0).write(&["a"]));
         sites.log(1).write(&["gone"]).write(&["b"]).write(&["c"]);
-        sites.kafka.borrow_mut().settings.insert("retention.bytes", "100000000");
+        sites.kafka.borrow_mut().settings.insert("retention.bytes", "100");
         sites.create().await;
         sites.log(1).start = 1;
         assert_eq!(sites.verify().await, (102, Vec::new()));

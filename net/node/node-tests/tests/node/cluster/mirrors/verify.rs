@@ -24,6 +24,11 @@ impl Sites {
     async fn differences(&self) -> String {
         self.verify().await.1.join("\n")
     }
+
+    async fn not_compared(&self) -> String {
+        let step = self.run(Operation::Verify { name: name(), topics: Vec::new(), from: None }).await;
+        step.unwrap().verification.unwrap().not_compared.join("\n")
+    }
 }
 
 #[test]
@@ -96,6 +101,57 @@ fn records_that_either_side_has_deleted_before_their_time_are_a_difference() {
 }
 
 #[test]
+fn a_size_limit_explains_deleted_records_only_in_a_partition_that_has_reached_it() {
+    for (limit, is_here) in [("1000000", true), ("1000000", false), ("10", true), ("10", false)] {
+        with_kafka(move |sites| async move {
+            sites.kafka.borrow_mut().settings.extend([("retention.ms", "-1"), ("retention.bytes", limit)]);
+            sites.log(0).write(&["a", "b", "c"]).write(&["d"]);
+            sites.create().await;
+            match is_here {
+                true => sites.trim(2).await,
+                false => sites.log(0).start = 2,
+            }
+            let differences = sites.differences().await;
+            assert_eq!(
+                differences.contains("no retention explains"),
+                limit != "10",
+                "{limit}: {differences}"
+            );
+            assert_eq!(sites.not_compared().await.contains("retention.bytes"), limit == "10");
+        });
+    }
+}
+
+#[test]
+fn verify_names_the_replicas_and_settings_that_differ_but_are_not_copied() {
+    with_kafka(|sites| async move {
+        sites.create().await;
+        let equal = sites.not_compared().await;
+        assert!(!equal.contains("replica") && !equal.contains("setting"), "{equal}");
+        sites.kafka.borrow_mut().settings.insert("min.insync.replicas", "3");
+        sites.kafka.borrow_mut().replicas = 5;
+        sites.alter("durability", "replicated-memory").await.unwrap();
+        let lines = sites.not_compared().await;
+        for expected in ["min.insync.replicas=3", "durability=replicated-memory", "5 replicas at the source"]
+        {
+            assert!(lines.contains(expected), "{expected}: {lines}");
+        }
+        assert_eq!(sites.differences().await, "");
+    });
+}
+
+#[test]
+fn a_mirror_without_topics_does_not_pass() {
+    with_kafka(|sites| async move {
+        let mut mirror = new_mirror();
+        mirror.topics = vec!["typo".into()];
+        sites.run(Operation::Create(mirror)).await.unwrap();
+        sites.wait(3).await;
+        assert!(sites.differences().await.contains("no topic"));
+    });
+}
+
+#[test]
 fn verify_names_a_group_that_has_consumed_only_here() {
     with_kafka(|sites| async move {
         sites.log(0).write(&["a", "b"]);
@@ -110,14 +166,16 @@ fn verify_names_a_group_that_has_consumed_only_here() {
 }
 
 #[test]
-fn the_dry_run_says_that_it_cannot_see_the_native_workers_of_a_queue() {
+fn the_promotion_and_its_dry_run_say_that_they_cannot_see_the_native_workers_of_a_queue() {
     for is_queue in ["true", "false"] {
         with_kafka(move |sites| async move {
             sites.kafka.borrow_mut().settings.insert("queue", is_queue);
             sites.log(0).write(&["a"]);
             sites.create().await;
-            let warnings = sites.check_promotion().await.warnings.concat();
-            assert_eq!(warnings.contains("native workers"), is_queue == "true", "{warnings}");
+            for response in [sites.check_promotion().await, sites.promote(false).await.unwrap()] {
+                let warnings = response.warnings.concat();
+                assert_eq!(warnings.contains("native workers"), is_queue == "true", "{warnings}");
+            }
         });
     }
 }
