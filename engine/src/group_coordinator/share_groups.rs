@@ -164,7 +164,9 @@ impl<B: IoBackend> GroupCoordinator<B> {
         if self.is_share_group(group) || self.shares.changing.borrow().contains(group) {
             return Err(Error::new(
                 code,
-                format!("{group} is a share group; choose another name, or delete the share group"),
+                format!(
+                    "{group} is a share group, which has no committed offsets; for a consumer group, choose another name, or delete the share group"
+                ),
             ));
         }
         Ok(())

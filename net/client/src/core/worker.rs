@@ -276,7 +276,9 @@ impl WorkerEngine {
         let message = match self.presence {
             Presence::NeverSeen => format!("queue {queue} does not exist; create it with `queue=true`"),
             Presence::MissingSince(since) if since.until(now) >= RECREATE_TIMEOUT => {
-                format!("the queue {queue} was deleted: create it again with `queue=true`")
+                format!(
+                    "the queue {queue} was deleted, or this user has lost its rights on it; create it again with `queue=true`, or grant them"
+                )
             }
             _ => {
                 self.retry_at = now.plus(MISSING_BACKOFF);

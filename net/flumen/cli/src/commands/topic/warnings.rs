@@ -33,7 +33,7 @@ pub(super) fn of_queue_settings(name: &str, set: &[KeyValue]) -> Option<String> 
     (!keys.is_empty()).then(|| {
         format!(
             "{name} is not a queue, so it ignores {}; `flumen topic alter {name} --set queue=true` makes it \
-             one, which deletes records once they are consumed",
+             one, which deletes records once they are consumed. For a mirrored queue, change the source instead",
             keys.join(" and ")
         )
     })
