@@ -3,9 +3,9 @@
 
 use super::{GroupCoordinator, events};
 use crate::groups::{
-    AlterGroupSettings, AlterShareGroup, AnyGroupRequest, HeartbeatResponse, Settings, ShareChange,
-    ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMemberStatus, ShareMembers,
-    check_named,
+    AlterGroupSettings, AlterShareGroup, AnyGroupRequest, HeartbeatOutage, HeartbeatResponse, Settings,
+    ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMemberStatus,
+    ShareMembers, check_named,
 };
 use crate::offsets::{Command, Generation, Offsets, SetGeneration, Subscription, SubscriptionName};
 use flumen_io::local::Notify;
@@ -172,34 +172,39 @@ impl<B: IoBackend> GroupCoordinator<B> {
         Ok(())
     }
 
-    pub(super) fn share_member_status(&self, request: &ShareMemberLiveness, now: Mono) -> ShareMemberStatus {
-        let mut status = self.shares.members.borrow_mut().status(request, &self.shard().view(), now);
-        status.alive_ms = self.time_to_rejoin_ms(&request.group, now).max(status.alive_ms);
-        status
+    pub(super) fn share_member_status(
+        &self,
+        request: &ShareMemberLiveness,
+        now: Mono,
+    ) -> (ShareMemberStatus, HeartbeatOutage) {
+        let status = self.shares.members.borrow_mut().status(request, &self.shard().view(), now);
+        (status, self.heartbeat_outage(&request.group, now))
     }
 
     pub(super) fn live_share_members(
         &self,
         group: &str,
         now: Mono,
-    ) -> (Vec<(String, ShareMemberStatus)>, u64) {
-        let rejoin_ms = self.time_to_rejoin_ms(group, now);
-        let mut members = self.shares.members.borrow().list_live(group, &self.shard().view(), now);
-        members.iter_mut().for_each(|(_, status)| status.alive_ms = rejoin_ms.max(status.alive_ms));
-        (members, rejoin_ms)
+    ) -> (Vec<(String, ShareMemberStatus)>, HeartbeatOutage) {
+        let members = self.shares.members.borrow().list_live(group, &self.shard().view(), now);
+        (members, self.heartbeat_outage(group, now))
     }
 
-    /// The time for which members count as alive without a heartbeat, because the node that received their
-    /// heartbeats may be gone. That can be any node, since all forward them. A queue that has only native
-    /// workers has no share group here.
-    fn time_to_rejoin_ms(&self, group: &str, now: Mono) -> u64 {
+    /// A queue that has only native workers has no share group here, and so no outage.
+    fn heartbeat_outage(&self, group: &str, now: Mono) -> HeartbeatOutage {
         if !self.is_share_group(group) {
-            return 0;
+            return HeartbeatOutage::default();
         }
         let after_takeover = self.shares.partial_until.get().since(now);
         let silence = self.shard().since_node_fell_silent();
         let after_silence = silence.map(|since| REJOIN_AFTER_SILENCE_WITHIN.saturating_sub(since));
-        after_takeover.max(after_silence.unwrap_or_default()).as_millis() as u64
+        let since_takeover = REJOIN_WITHIN.saturating_sub(after_takeover);
+        let since =
+            self.shard().since_node_was_lost().map_or(since_takeover, |lost| lost.min(since_takeover));
+        HeartbeatOutage {
+            rejoin_ms: after_takeover.max(after_silence.unwrap_or_default()).as_millis() as u64,
+            began_ms_ago: (since < REJOIN_WITHIN).then_some(since.as_millis() as u64),
+        }
     }
 
     pub(super) fn describe_share_group(&self, group: &str, now: Mono) -> Result<ShareGroupDescription> {

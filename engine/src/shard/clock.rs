@@ -130,8 +130,16 @@ impl<B: IoBackend> Shard<B> {
 
     /// The time since another node last fell silent without exiting, as it does when its machine dies.
     pub(crate) fn since_node_fell_silent(&self) -> Option<Duration> {
-        let ticks = self.now_ticks().saturating_sub(self.liveness.fell_silent_at()?);
-        Some(TICK * u32::try_from(ticks).ok()?)
+        self.since_tick(self.liveness.fell_silent_at()?)
+    }
+
+    /// The time since another node last exited, disconnected or fell silent.
+    pub(crate) fn since_node_was_lost(&self) -> Option<Duration> {
+        self.since_tick(self.liveness.lost_at.get()?)
+    }
+
+    fn since_tick(&self, tick: u64) -> Option<Duration> {
+        Some(TICK * u32::try_from(self.now_ticks().saturating_sub(tick)).ok()?)
     }
 
     /// Handles the exit of a node's process: the Raft groups that it led elect new leaders now, without
@@ -139,6 +147,7 @@ impl<B: IoBackend> Shard<B> {
     pub fn on_node_down(&self, node: NodeId) {
         if !self.liveness.is_down(node) {
             self.liveness.record_exit(node);
+            self.liveness.lost_at.set(Some(self.now_ticks()));
             self.wake_all();
         }
         let now = self.now_ticks();

@@ -1,4 +1,5 @@
-//! The commit of an ordered queue's locks, between the acquisition of jobs and the response to their worker.
+//! The commands that replicate and release an ordered queue's locks. A lock is committed between the acquisition of
+//! its job and the response to its worker.
 
 use super::SharePartitions;
 use crate::Feature;
@@ -72,6 +73,26 @@ impl<B: IoBackend> PendingLocks<B> {
     }
 }
 
+impl<B: IoBackend> SharePartitions<B> {
+    /// Gives the jobs of a queue's unreachable Kafka workers to others, and returns their number.
+    ///
+    /// # Errors
+    /// As [`Self::owner_of`] and [`Self::acknowledge`].
+    pub async fn release_unreachable(&self, partition: &Rc<Partition<B>>) -> Result<u64> {
+        self.wait_to_acknowledge().await;
+        let (owner, now) = (self.owner_of(partition)?, self.delivery_time());
+        let states = partition.with_acquisitions(&owner.name, now, |acquisitions, _, rules| {
+            acquisitions.resolve_unreachable(rules, now)
+        })?;
+        let Some(states) = states.filter(|states| !states.is_empty()) else { return Ok(0) };
+        let released = states.iter().map(|(range, _)| range.end.0 - range.start.0).sum();
+        let commit = partition.propose_states(&owner.name, states)?;
+        self.shard.mark_dirty(&**partition);
+        self.await_commit(partition, commit).await?;
+        Ok(released)
+    }
+}
+
 fn replicates_locks<B: IoBackend>(
     shares: &SharePartitions<B>,
     partition: &Partition<B>,
@@ -81,8 +102,9 @@ fn replicates_locks<B: IoBackend>(
         && shares.shard.with_view(|view| Feature::QueueLocks.is_in(view.features()))
 }
 
-/// Proposes the locks of the jobs that were running when a queue got its order. The caller must flush.
-pub(super) fn propose_earlier_locks<B: IoBackend>(
+/// Proposes the locks of the jobs that were running when a queue got its order, and changed reservations. The
+/// caller must flush.
+pub(super) fn propose_unreplicated_locks<B: IoBackend>(
     shares: &SharePartitions<B>,
     partition: &Partition<B>,
     share: &str,
@@ -91,8 +113,8 @@ pub(super) fn propose_earlier_locks<B: IoBackend>(
         return Ok(());
     }
     let now = shares.delivery_time();
-    let states =
-        partition.with_acquisitions(share, now, |acquisitions, _, _| acquisitions.resolve_earlier_locks())?;
+    let states = partition
+        .with_acquisitions(share, now, |acquisitions, _, _| acquisitions.resolve_unreplicated_locks())?;
     let Some(states) = states.flatten() else { return Ok(()) };
     if !states.is_empty() {
         partition.propose_states(share, states)?;

@@ -3,7 +3,7 @@
 
 use super::SharePartitions;
 use super::finished_jobs::awaits_owner;
-use super::locks::propose_earlier_locks;
+use super::locks::propose_unreplicated_locks;
 use crate::groups::Now;
 use crate::oneshot::Receiver;
 use crate::partition::{Partition, QueueSize, move_log_start_command};
@@ -159,7 +159,7 @@ impl<B: IoBackend> SharePartitions<B> {
         for share in partition.share_names() {
             let released = self
                 .release_expired(partition, &share, None)
-                .and_then(|_| propose_earlier_locks(self, partition, &share));
+                .and_then(|_| propose_unreplicated_locks(self, partition, &share));
             let state =
                 partition.with_acquisitions(&share, self.delivery_time(), |acquisitions, bounds, _| {
                     if acquisitions.has_inherited_locks() {

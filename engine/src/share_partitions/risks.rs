@@ -23,8 +23,8 @@ pub struct QueueRisks {
     pub long_fetches: Vec<u32>,
     /// The partitions in which a Kafka worker holds jobs although it has left its group.
     pub departed_workers: Vec<u32>,
-    /// The partitions in which a Kafka worker may leave its group during a restart.
-    pub awaited_workers: Vec<u32>,
+    /// The partitions in which a Kafka worker holds jobs although it has no connection.
+    pub unreachable_workers: Vec<u32>,
     /// Hashes of recent keys, each with its partition.
     pub keys: Vec<(u32, u32)>,
 }
@@ -50,7 +50,7 @@ impl QueueRisks {
             let workers = workers.ok().flatten().unwrap_or_default();
             risks.long_fetches.extend(workers.has_long_fetch.then_some(partition.number().0));
             risks.departed_workers.extend(workers.has_departed_worker.then_some(partition.number().0));
-            risks.awaited_workers.extend(workers.has_awaited_worker.then_some(partition.number().0));
+            risks.unreachable_workers.extend(workers.has_unreachable_worker.then_some(partition.number().0));
             if shares.with_index(&partition, owner, |jobs| jobs.has_unknown_key()) == Ok(Some(true)) {
                 risks.awaiting_deleted.push(partition.number().0);
             }

@@ -14,9 +14,9 @@ mod terms;
 mod tests;
 
 pub use acquisitions::{
-    AcknowledgeType, Acquired, Acquisitions, Counts, DISCONNECT_GRACE, HELD_MAX, HeldLocks, Holder,
-    IndexedJobs, JobState, Liveness, LockExtension, Member, PartitionBounds, Scan, TIME_FOR_JOBS_MAX,
-    WorkerRisks,
+    AcknowledgeType, Acquired, Acquisitions, Contact, Counts, DISCONNECT_GRACE, HELD_MAX, HeldLocks, Holder,
+    IndexedJobs, JobState, LONG_FETCH_AFTER, Liveness, LockExtension, Member, OUTAGE_SETTLES_WITHIN,
+    PartitionBounds, Scan, TIME_FOR_JOBS_MAX, WorkerRisks,
 };
 pub use command::{Acknowledge, Command};
 pub use gaps::StoredOffsets;

@@ -1,7 +1,7 @@
 //! The unfinished jobs of one share session of an ordered queue, and how long their locks may last. No I/O.
 
-use flumen_engine::groups::{ShareMemberLiveness, ShareMemberState, ShareMemberStatus};
-use flumen_engine::shares::{DISCONNECT_GRACE, TIME_FOR_JOBS_MAX};
+use flumen_engine::groups::{HeartbeatOutage, ShareMemberLiveness, ShareMemberState, ShareMemberStatus};
+use flumen_engine::shares::{Contact, DISCONNECT_GRACE, LONG_FETCH_AFTER, TIME_FOR_JOBS_MAX};
 use flumen_io::Mono;
 use flumen_model::{RaftGroupId, ShardId};
 use std::collections::BTreeSet;
@@ -14,14 +14,13 @@ const POLLS_MAX: u8 = 20;
 const POLLING_ENDS_AFTER: Duration = Duration::from_secs(5);
 /// A worker whose other connection lasts this long has not exited. It exceeds the age of the coordinator's facts.
 const OUTLIVES_AFTER: Duration = Duration::from_secs(8);
-/// A member that counts as alive for longer than this has got time to rejoin, which shows no heartbeat.
-const HEARTBEAT_LASTS_MAX: Duration = Duration::from_secs(8);
 
 /// The state of a session's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Link {
     Open,
-    /// The worker has outlived it, as when its client closes idle connections. Its exit would go unnoticed.
+    /// The worker has outlived it, as when its client closes idle connections or the node has closed it. Its exit
+    /// would go unnoticed.
     Outlived,
     Broken,
 }
@@ -51,8 +50,17 @@ pub(crate) struct Observed {
     state: ShareMemberState,
     /// When it was first seen to have left its group.
     left_at: Option<Mono>,
-    /// Its fetch was late at its last known heartbeat, and no coordinator has seen its heartbeats stop.
+    /// It has shown that it is alive since its fetch became long. Any fetch of a dead worker grows old.
+    is_in_long_fetch: bool,
+    /// Its heartbeats prove nothing: an outage has hit its long fetch, and none has arrived since.
     may_have_left: bool,
+    /// The node refuses its heartbeats.
+    is_revoked: bool,
+    /// Outside an outage, its heartbeats were missing, or not yet known to outlast its broken connection.
+    may_be_dead: bool,
+    /// It has left its group, and a node has the connection of its heartbeats.
+    is_connected: bool,
+    disconnected_at: Mono,
     /// The time until which its jobs from any node may last. These may wait behind those.
     needs_until: Mono,
     polls: u8,
@@ -74,6 +82,7 @@ impl HeldJobs {
     pub(crate) fn record_poll(&mut self, now: Mono) {
         self.observed.polls = self.observed.polls.saturating_add(1);
         self.observed.polled_at = now;
+        self.observed.is_in_long_fetch = false;
     }
 
     /// Whether the worker has renewed these jobs, buffered them behind one that it renews, or dropped them.
@@ -99,11 +108,58 @@ impl HeldJobs {
         now.since(self.sent_at.max(self.observed.polled_at))
     }
 
-    /// Whether its jobs may each be shorter than their lock, but together have outlasted it since its last poll.
-    /// A worker that always takes that long is not late, or it would hold up every restart.
-    pub(crate) fn is_late(&self, now: Mono) -> bool {
-        let since_poll = self.since_poll(now);
-        since_poll > self.lock.max(self.survived * 5 / 4) && since_poll <= self.time_to_run()
+    /// The time without a poll after which the fetch is long. Its client may then leave the group at any time,
+    /// unless it has taken as long before.
+    pub(crate) fn long_after(&self) -> Duration {
+        LONG_FETCH_AFTER.max(self.survived)
+    }
+
+    /// Notes that the worker was alive `ago`. A fetch that needs only the one lock time which any new leader grants
+    /// is never long.
+    fn record_life(&mut self, ago: Duration, now: Mono) {
+        self.observed.is_in_long_fetch |=
+            self.since_poll(now) > self.long_after() + ago && self.time_to_run() > self.lock;
+    }
+
+    /// The time that the next leader must grant even if it cannot reach the worker.
+    pub(crate) fn reserved(&self) -> Duration {
+        if self.observed.is_in_long_fetch || self.has_left() { self.time_to_run() } else { Duration::ZERO }
+    }
+
+    pub(crate) fn contact(&self) -> Contact {
+        match self.has_left() {
+            false => Contact::InGroup,
+            true if self.link == Link::Outlived && !self.observed.is_connected => Contact::Unreachable,
+            true => Contact::Departed,
+        }
+    }
+
+    /// Notes that the session's connection has ended. `is_idle` says that the client has closed it for that reason.
+    pub(crate) fn record_disconnect(&mut self, is_idle: bool, now: Mono) {
+        if is_idle || self.link == Link::Outlived {
+            self.link = Link::Outlived;
+            return;
+        }
+        self.link = Link::Broken;
+        let observed = &mut self.observed;
+        (observed.may_have_left, observed.is_revoked, observed.may_be_dead) = (false, false, true);
+        observed.disconnected_at = now;
+    }
+
+    /// Notes that the worker has lost its right to send heartbeats.
+    pub(crate) fn record_revocation(&mut self) {
+        self.observed.is_revoked = true;
+    }
+
+    /// Notes that the node ends the session because of a revocation. Nothing will show when the worker is done. A
+    /// busy worker always holds jobs, so only a long fetch gets more than one lock time.
+    pub(crate) fn record_expulsion(&mut self, now: Mono) {
+        self.record_life(Duration::ZERO, now);
+        if self.reserved().is_zero() {
+            self.time_max = self.lock;
+        }
+        self.record_revocation();
+        self.link = Link::Outlived;
     }
 
     /// The time for which the jobs may have waited for the application's next poll. A client still fetches after a
@@ -131,31 +187,49 @@ impl HeldJobs {
     ///
     /// A client leaves its group when a fetch outlasts its `max.poll.interval.ms`, but its application keeps
     /// running the jobs. From then on, its connections are the only sign of life.
-    pub(crate) fn record_status(&mut self, status: ShareMemberStatus, now: Mono) -> Duration {
-        use ShareMemberState::{HasAll, HasOnly, Left, LeftButConnected, Unknown};
-        let alive_for = Duration::from_millis(status.alive_ms);
-        if matches!(status.state, HasAll | HasOnly(_)) && alive_for <= HEARTBEAT_LASTS_MAX {
-            self.observed.may_have_left = !alive_for.is_zero() && self.is_late(now);
+    pub(crate) fn record_status(
+        &mut self,
+        status: ShareMemberStatus,
+        outage: HeartbeatOutage,
+        now: Mono,
+    ) -> Duration {
+        use ShareMemberState::{Left, LeftButConnected, Unknown};
+        let sends_heartbeats = status.state.is_in_group() && status.alive_ms > 0;
+        if sends_heartbeats {
+            self.record_life(Duration::from_millis(status.silent_ms), now);
         }
         let observed = &mut self.observed;
-        let is_missing = observed.may_have_left && self.link == Link::Open && alive_for < DISCONNECT_GRACE;
+        let is_outage = outage.began_ms_ago.is_some();
+        if is_outage {
+            observed.may_have_left |= observed.is_in_long_fetch && !observed.may_be_dead;
+        } else {
+            let may_have_exited =
+                self.link == Link::Broken && now.since(observed.disconnected_at) <= OUTLIVES_AFTER;
+            observed.may_have_left &= !sends_heartbeats;
+            observed.may_be_dead = status.alive_ms == 0 || may_have_exited;
+        }
         if status.needs_ms > 0 {
             observed.needs_until = now.plus(Duration::from_millis(status.needs_ms)).max(observed.needs_until);
         }
-        if self.link != Link::Broken || status.state != LeftButConnected {
-            observed.outlives_since = None;
-        } else if now.since(*observed.outlives_since.get_or_insert(now)) > OUTLIVES_AFTER {
+        // A client does not repeat a leave that has failed.
+        let is_presumed_alive = observed.may_have_left || observed.is_revoked;
+        let is_missing = is_presumed_alive && !is_outage && status.alive_ms == 0;
+        observed.is_connected = status.state == LeftButConnected;
+        observed.outlives_since = (self.link == Link::Broken && observed.is_connected)
+            .then(|| observed.outlives_since.unwrap_or(now));
+        let has_outlived = observed.outlives_since.is_some_and(|since| now.since(since) > OUTLIVES_AFTER);
+        if self.link == Link::Broken && (has_outlived || is_missing) {
             self.link = Link::Outlived;
         }
         observed.state = match (&observed.state, status.state) {
             // The coordinator soon forgets that a member has left.
             (Left, Unknown) | (_, LeftButConnected) => Left,
-            // Its time to rejoin is ending. A client does not repeat a leave that the last coordinator has missed.
-            (_, Unknown) if is_missing => Left,
+            _ if is_missing => Left,
             (_, state) => state,
         };
         observed.left_at = (observed.state == Left).then(|| observed.left_at.unwrap_or(now));
-        if observed.state == Left && self.link != Link::Broken {
+        let alive_for = Duration::from_millis(status.alive_ms.max(outage.rejoin_ms));
+        if is_presumed_alive || observed.state == Left && self.link != Link::Broken {
             alive_for.max(DISCONNECT_GRACE)
         } else {
             alive_for
@@ -199,19 +273,20 @@ mod tests {
             link: Link::Open,
             observed: Observed::default(),
         };
-        let mut record = |state, alive_ms, after| {
-            let status = ShareMemberStatus { alive_ms, needs_ms: 0, state };
-            jobs.record_status(status, Mono(0).plus(Duration::from_secs(seconds + after)))
+        let mut record = |state, alive_ms, rejoin_ms, after| {
+            let status = ShareMemberStatus { alive_ms, state, ..Default::default() };
+            let outage = HeartbeatOutage { rejoin_ms, began_ms_ago: (rejoin_ms > 0).then_some(0) };
+            jobs.record_status(status, outage, Mono(0).plus(Duration::from_secs(seconds + after)))
         };
-        record(ShareMemberState::HasAll, if was_frozen { 0 } else { 4000 }, 0);
-        record(ShareMemberState::Unknown, 10_000, 1);
-        record(ShareMemberState::Unknown, 0, 11)
+        record(ShareMemberState::HasAll, if was_frozen { 0 } else { 4000 }, 0, 0);
+        record(ShareMemberState::Unknown, 0, 10_000, 1);
+        record(ShareMemberState::Unknown, 0, 0, 11)
     }
 
     #[test]
-    fn a_worker_in_a_late_fetch_may_have_left_while_its_coordinator_changed() {
+    fn a_worker_in_a_long_fetch_may_have_left_while_its_coordinator_changed() {
         assert_eq!(alive_without_rejoining(20, false), DISCONNECT_GRACE);
         assert_eq!(alive_without_rejoining(20, true), Duration::ZERO);
-        assert_eq!(alive_without_rejoining(9, false), Duration::ZERO);
+        assert_eq!(alive_without_rejoining(3, false), Duration::ZERO);
     }
 }

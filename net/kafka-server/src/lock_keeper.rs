@@ -5,7 +5,8 @@
 //! inside the worker. So the node extends the locks for as long as the worker shows that it is alive.
 
 use crate::held_jobs::{HeldJobs, Link};
-use flumen_engine::groups::ShareMemberStatus;
+use flumen_engine::groups::{HeartbeatOutage, ShareMemberStatus};
+use flumen_engine::shares::Contact;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::{Code, Result};
@@ -63,9 +64,10 @@ impl<B: IoBackend> LockKeeper<B> {
         self.sessions.borrow().contains_key(&connection)
     }
 
-    pub(crate) fn record_poll(&self, connection: u64) {
+    /// Notes an event of a session whose locks are kept.
+    pub(crate) fn record(&self, connection: u64, event: impl FnOnce(&mut HeldJobs, Mono)) {
         if let Some(kept) = self.sessions.borrow_mut().get_mut(&connection) {
-            kept.jobs.record_poll(self.backend.now());
+            event(&mut kept.jobs, self.backend.now());
         }
     }
 
@@ -115,8 +117,8 @@ impl<B: IoBackend> LockKeeper<B> {
                 by_ms: by.as_millis() as u64,
                 held_ms_max: jobs.held_max(raft_group, self.backend.now()).as_millis() as u64,
                 expected_ms: jobs.expected().as_millis() as u64,
-                has_left: jobs.has_left(),
-                is_late: jobs.is_late(now),
+                contact: jobs.contact(),
+                reserved_ms: if by.is_zero() { 0 } else { jobs.reserved().as_millis() as u64 },
             };
             let result = self.router.call(shard, request).await;
             holds_locks |= result == Ok(true);
@@ -137,9 +139,13 @@ impl<B: IoBackend> LockKeeper<B> {
     }
 
     /// How long the worker counts as alive from now.
-    fn extension_for(&self, jobs: &mut HeldJobs, status: Option<Result<ShareMemberStatus>>) -> Duration {
+    fn extension_for(
+        &self,
+        jobs: &mut HeldJobs,
+        status: Option<Result<(ShareMemberStatus, HeartbeatOutage)>>,
+    ) -> Duration {
         match status {
-            Some(Ok(status)) => jobs.record_status(status, self.backend.now()),
+            Some(Ok((status, outage))) => jobs.record_status(status, outage, self.backend.now()),
             // A coordinator of an earlier release never responds, so a dead worker would keep its locks.
             Some(Err(error)) if error.code == Code::Unsupported && jobs.link == Link::Broken => {
                 Duration::ZERO
@@ -155,7 +161,15 @@ impl Kept {
         if self.is_logged {
             return;
         }
-        if self.jobs.has_left() {
+        if self.jobs.contact() == Contact::Unreachable {
+            tracing::warn!(
+                queue = ?group,
+                ?member,
+                %peer,
+                "a Kafka worker has lost its connections but may still run its jobs, so their keys wait; if it has \
+                 exited, see `flumen queue release`"
+            );
+        } else if self.jobs.has_left() {
             tracing::warn!(
                 queue = ?group,
                 ?member,

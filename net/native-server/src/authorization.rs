@@ -68,6 +68,7 @@ impl<B: IoBackend> RequestContext<B> {
             R::DescribeDelivery(request) => self.authorize_worker(&[request.raft_group]),
             R::ListOffsets(request) => access.authorize_partition(Describe, request.group),
             R::Trim(request) => access.authorize_partition(Delete, request.group),
+            R::ReleaseJobs(request) => access.authorize_partition(Delete, request.raft_group),
             R::ScanJobs(scan) => {
                 access.authorize_partition(if scan.cancels { Delete } else { Read }, scan.raft_group)
             }

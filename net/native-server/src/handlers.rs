@@ -181,6 +181,7 @@ impl<B: IoBackend> Connection<B> {
             other if (FrameKind::InitTransactions..=FrameKind::ReleaseMarkers).contains(&other.kind()) => {
                 Box::pin(transactions::handle_transaction(&self.context, correlation, other)).await
             }
+            AnyRequest::ReleaseJobs(jobs) => Box::pin(jobs::release(&self.context, correlation, jobs)).await,
             AnyRequest::ScanJobs(scan) => Box::pin(jobs::scan(&self.context, correlation, scan)).await,
             other => Box::pin(self.handle_without_records(slot, correlation, other)).await,
         }

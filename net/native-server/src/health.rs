@@ -102,7 +102,7 @@ fn queue_risks<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
                 "expiring_locks": risks.expiring_locks,
                 "long_fetches": risks.long_fetches,
                 "departed_workers": risks.departed_workers,
-                "awaited_workers": risks.awaited_workers,
+                "unreachable_workers": risks.unreachable_workers,
                 "keys": risks.keys,
             });
             (name, risks)

@@ -153,23 +153,27 @@ impl<B: IoBackend> Connection<B> {
         Ok(std::iter::once(out.freeze()).chain(records).collect())
     }
 
-    /// Releases all records held by this connection's workers, after it has closed.
+    /// Releases all records held by this connection's workers, after it has closed. If the node has ended the
+    /// login, they may still be running them, so those of an ordered queue stay until their locks end.
     pub(crate) fn release_workers(&self) {
-        self.acquired_from.take().into_iter().for_each(|raft_group| release(&self.context, raft_group));
+        let is_expelled = || self.context.access.check_session().is_err();
+        for raft_group in self.acquired_from.take() {
+            if !(self.is_ordered(raft_group) && is_expelled()) {
+                release(&self.context, raft_group);
+            }
+        }
+    }
+
+    fn is_ordered(&self, raft_group: RaftGroupId) -> bool {
+        let view = self.context.shard.view();
+        view.partition(raft_group).is_some_and(|(topic, _)| topic.settings.orders_by_key())
     }
 
     /// Releases the records of the queues that the client may no longer consume, and so cannot acknowledge. It
     /// may still be running them, so those of an ordered queue stay until their locks or its connection end.
     pub(crate) fn release_revoked_workers(&self) {
-        let is_ordered = |raft_group| {
-            self.context
-                .shard
-                .view()
-                .partition(raft_group)
-                .is_some_and(|(topic, _)| topic.settings.orders_by_key())
-        };
         let is_revoked = |raft_group: &RaftGroupId| {
-            !is_ordered(*raft_group)
+            !self.is_ordered(*raft_group)
                 && self.context.authorize_worker(&[*raft_group]).is_err_and(|error| is_denial(&error))
         };
         let revoked: Vec<_> = self.acquired_from.borrow_mut().extract_if(.., is_revoked).collect();

@@ -5,8 +5,8 @@
 use super::consumer::Assigned;
 use super::consumer_settings::ConsumerSettings;
 use super::share_group::{
-    AlterShareGroup, DescribeShareGroups, ListLiveShareMembers, ShareGroup, ShareGroupDescription,
-    ShareHeartbeat, ShareMemberLiveness, ShareMemberStatus,
+    AlterShareGroup, DescribeShareGroups, HeartbeatOutage, ListLiveShareMembers, ShareGroup,
+    ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMemberStatus,
 };
 use crate::offsets::{Entry, OffsetAndMetadata, Protocol};
 use bytes::Bytes;
@@ -519,8 +519,8 @@ requests! {
     ShareHeartbeat -> HeartbeatResponse;
     DescribeShareGroups -> Vec<Result<ShareGroupDescription>>;
     AlterShareGroup -> ShareGroup;
-    ShareMemberLiveness -> ShareMemberStatus;
-    ListLiveShareMembers -> (Vec<(String, ShareMemberStatus)>, u64);
+    ShareMemberLiveness -> (ShareMemberStatus, HeartbeatOutage);
+    ListLiveShareMembers -> (Vec<(String, ShareMemberStatus)>, HeartbeatOutage);
     ClearOffsets -> ();
     AlterGroupSettings -> ();
     ListGroupSettings -> Vec<(String, ConsumerSettings)>;

@@ -65,13 +65,25 @@ pub struct ShareMemberLiveness {
 /// What the coordinator knows of a member.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareMemberStatus {
-    /// The time for which it counts as alive without another heartbeat. It is 0 for an unknown member, unless
-    /// the coordinator is so new that the member may not have found it yet.
+    /// The time for which it counts as alive without another heartbeat. It is 0 for an unknown member.
     pub alive_ms: u64,
+    /// The time since its last heartbeat, if it is in its group.
+    pub silent_ms: u64,
     /// The largest [`ShareMemberLiveness::needs_ms`] of all nodes. It is 0 in a list of members.
     pub needs_ms: u64,
     /// Its membership.
     pub state: ShareMemberState,
+}
+
+/// The coordinator's reasons to miss the heartbeats of live members. Any node can have received them, since all
+/// forward them.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HeartbeatOutage {
+    /// The time for which all members count as alive, because they may still be looking for the coordinator.
+    pub rejoin_ms: u64,
+    /// The time since the coordinator changed or lost a node, for a few seconds. A member whose heartbeats have
+    /// ended then may have left its group unnoticed.
+    pub began_ms_ago: Option<u64>,
 }
 
 /// A member's place in its group, and its partitions of the queue with the group's name.
@@ -91,6 +103,11 @@ pub enum ShareMemberState {
 }
 
 impl ShareMemberState {
+    /// Whether the member has joined, and has neither left nor timed out.
+    pub fn is_in_group(&self) -> bool {
+        matches!(self, ShareMemberState::HasAll | ShareMemberState::HasOnly(_))
+    }
+
     /// Whether the member is known not to fetch from a partition.
     pub fn lacks(&self, partition: RaftGroupId) -> bool {
         matches!(self, ShareMemberState::HasOnly(own) if !own.contains(&partition))

@@ -6,11 +6,13 @@ mod indexed;
 mod job_states;
 mod locks;
 mod redelivery;
+mod reservations;
 mod worker_risks;
 
 pub use indexed::{IndexedJobs, Scan};
 pub use job_states::JobState;
 pub use locks::{DISCONNECT_GRACE, HeldLocks, Liveness, LockExtension, TIME_FOR_JOBS_MAX};
+pub use reservations::{Contact, LONG_FETCH_AFTER, OUTAGE_SETTLES_WITHIN};
 pub use worker_risks::WorkerRisks;
 
 use super::gaps::WindowGaps;
@@ -23,6 +25,7 @@ use crate::offset_gaps::OffsetGaps;
 use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
 use locks::InheritedLocks;
 use rangemap::RangeMap;
+use reservations::Reservation;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::time::Duration;
@@ -143,6 +146,7 @@ enum Slot {
         is_disconnected: bool,
         /// Until this time, the job may be running in a Java worker that renews it, or wait in its buffer.
         busy_until: Mono,
+        reservation: Reservation,
     },
     /// This state is being committed.
     Committing(RecordState),
@@ -188,6 +192,8 @@ pub struct Acquisitions {
     abandoned: OffsetRanges,
     /// False while workers may hold jobs from before the queue replicated its locks.
     has_replicated_locks: bool,
+    /// The locks whose reservation has changed since they were proposed.
+    changed_reservations: OffsetRanges,
 }
 
 impl Acquisitions {
@@ -207,11 +213,6 @@ impl Acquisitions {
         }
         ledger.runs().iter().for_each(|(range, _)| unread.remove(range.clone()));
         let inherited = InheritedLocks::restore(ledger, &mut slots, now);
-        let mut recent_risks = RecentRisks::default();
-        if !inherited.is_empty() {
-            // The coordinator has yet to say whose locks these are.
-            recent_risks.record_awaited(now);
-        }
         let mut acquisitions = Acquisitions {
             slots,
             next,
@@ -222,10 +223,11 @@ impl Acquisitions {
             inherited,
             inherited_checked_at: now,
             expiry_checked_at: now,
-            recent_risks,
+            recent_risks: RecentRisks::default(),
             extended: Vec::new(),
             abandoned: OffsetRanges::default(),
             has_replicated_locks: false,
+            changed_reservations: OffsetRanges::default(),
         };
         ledger.runs().iter().for_each(|(range, state)| acquisitions.put(range.clone(), *state));
         acquisitions
@@ -401,6 +403,7 @@ impl Acquisitions {
                         deliveries,
                         is_disconnected: false,
                         busy_until: Mono(0),
+                        reservation: Reservation::default(),
                     },
                 );
                 self.next = self.next.max(end);
@@ -463,10 +466,13 @@ impl Acquisitions {
                 let part = known.start.max(range.start)..known.end.min(range.end);
                 match (*slot, ack_type) {
                     (
-                        Slot::Acquired { holder, since, lock, deliveries, busy_until, .. },
+                        Slot::Acquired {
+                            holder, since, lock, deliveries, busy_until, mut reservation, ..
+                        },
                         AcknowledgeType::Renew,
                     ) if holder.member == member => {
                         let until = now.mono.plus(lock).min(since.plus(HELD_MAX));
+                        reservation.is_in_use = false;
                         renewed.push((
                             part,
                             Slot::Acquired {
@@ -477,6 +483,7 @@ impl Acquisitions {
                                 deliveries,
                                 is_disconnected: false,
                                 busy_until,
+                                reservation,
                             },
                         ));
                     }

@@ -273,6 +273,7 @@ kinds! {
     117 ExtendLocks;
     118 AwaitParked;
     119 AnnounceRenewal;
+    120 ReleaseUnreachable;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

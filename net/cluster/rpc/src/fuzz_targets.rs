@@ -48,6 +48,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         DescribeCopies CheckSource MirrorAdmin CheckStore DescribeTiers CountJobs RunTierTask DescribeGaps
         PreviewRetention
         ScanJobs ReadFinishedJobs StoreFinishedJobs CloseShareSession DescribeDelivery ExtendLocks
+        ReleaseUnreachable
         AwaitParked AnnounceRenewal
     });
     samples

@@ -46,7 +46,7 @@ pub use leaders::{Leaders, UpdateSource};
 pub use leadership_updates::{NodeLeaderships, PollLeaderships};
 pub use queue::{
     Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
-    ScanJobs,
+    ReleaseUnreachable, ScanJobs,
 };
 pub use request::{
     AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds,

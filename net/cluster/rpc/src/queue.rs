@@ -80,6 +80,13 @@ pub struct DescribeDelivery {
     pub offset: Offset,
 }
 
+/// Gives the jobs of a partition's unreachable Kafka workers to others. The response is their number.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct ReleaseUnreachable {
+    /// The partition.
+    pub raft_group: RaftGroupId,
+}
+
 /// Requests the [`QueueStatus`] of queue partitions.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct CountQueues(pub Vec<RaftGroupId>);

@@ -15,7 +15,7 @@ use crate::mirror::{
 };
 use crate::queue::{
     Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
-    ScanJobs,
+    ReleaseUnreachable, ScanJobs,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
@@ -431,6 +431,7 @@ requests! {
     CountJobs(CountJobs) -> Vec<Result<(QueueStatus, HeldJobs)>>;
     ScanJobs(ScanJobs) -> JobPage;
     DescribeDelivery(DescribeDelivery) -> bool;
+    ReleaseUnreachable(ReleaseUnreachable) -> u64;
     ReadFinishedJobs(ReadFinishedJobs) -> FinishedPage;
     StoreFinishedJobs(StoreFinishedJobs) -> (u64, u64);
     // Handled by shard 0 of any node.

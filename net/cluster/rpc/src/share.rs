@@ -7,7 +7,7 @@ use crate::request::{CompleteFetch, Request};
 use crate::router::Router;
 use flumen_engine::PartitionName;
 use flumen_engine::metadata::MetadataView;
-use flumen_engine::shares::{Holder, Member, Share};
+use flumen_engine::shares::{Contact, Holder, Member, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, TopicId};
@@ -67,10 +67,10 @@ pub struct ExtendLocks {
     pub held_ms_max: u64,
     /// A job that is held for longer than this exceeds its lock.
     pub expected_ms: u64,
-    /// The worker has left its group.
-    pub has_left: bool,
-    /// Its jobs together have outlasted one lock time.
-    pub is_late: bool,
+    /// The node's contact with the worker.
+    pub contact: Contact,
+    /// The time that a long fetch may need after the next leader has lost the contact; 0 for any other.
+    pub reserved_ms: u64,
 }
 
 /// Says that a Java worker of an ordered queue renews a job, and so cannot reach the jobs in its buffer.

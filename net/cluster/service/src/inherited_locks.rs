@@ -5,12 +5,12 @@
 //! long as the worker's heartbeats reach the coordinator.
 
 use crate::ShardService;
-use flumen_engine::groups::{ListLiveShareMembers, ShareMemberState, ShareMemberStatus};
-use flumen_engine::shares::{DISCONNECT_GRACE, Liveness, Member};
+use flumen_engine::groups::{HeartbeatOutage, ListLiveShareMembers, ShareMemberStatus};
+use flumen_engine::shares::{Contact, Liveness, Member, OUTAGE_SETTLES_WITHIN};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::RaftGroupId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,48 +18,46 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The longest wait for the coordinator in one round.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(1);
-/// A member that stays connected for this long after leaving its group has not simply closed its client.
-const OUTLIVES_AFTER: Duration = Duration::from_secs(8);
+/// A member that disappears this soon after its last heartbeat has exited. That covers a leave and the reports of
+/// its connection. A later one may have closed an idle connection, and does not replace it before its next poll.
+const EXITS_WITHIN: Duration = Duration::from_secs(15);
 
 /// What the coordinator has said of one share group.
 #[derive(Default)]
 struct LiveMembers {
     members: BTreeMap<Member, ShareMemberStatus>,
-    others_ms: u64,
-    /// When each member was first seen to have left its group with its connection open.
-    departed: BTreeMap<Member, Mono>,
-    /// The ones that have stayed for [`OUTLIVES_AFTER`]. They count as alive until they rejoin, because their
-    /// client closes an idle connection, and does not replace a broken one before its next poll.
-    outliving: BTreeSet<Member>,
+    outage: HeartbeatOutage,
+    /// The last heartbeat of each member whose disappearance means that it has exited.
+    heartbeats: BTreeMap<Member, Mono>,
 }
 
 impl LiveMembers {
-    fn update(&mut self, members: Vec<(String, ShareMemberStatus)>, others_ms: u64, now: Mono) {
+    fn update(&mut self, members: Vec<(String, ShareMemberStatus)>, outage: HeartbeatOutage, now: Mono) {
         self.members = members.into_iter().map(|(id, status)| (Member::of_kafka_id(&id), status)).collect();
-        self.others_ms = others_ms;
-        let earlier = std::mem::take(&mut self.departed);
-        for (member, status) in &self.members {
-            if status.state != ShareMemberState::LeftButConnected {
-                self.outliving.remove(member);
-                continue;
-            }
-            let since = earlier.get(member).copied().unwrap_or(now);
-            self.departed.insert(*member, since);
-            if now.since(since) > OUTLIVES_AFTER {
-                self.outliving.insert(*member);
-            }
-        }
+        self.outage = outage;
+        let in_group = self.members.iter().filter(|(_, status)| status.state.is_in_group());
+        let sent_at = |status: &ShareMemberStatus| {
+            Mono(now.0.saturating_sub(status.silent_ms.saturating_mul(1_000_000)))
+        };
+        self.heartbeats.extend(in_group.map(|(member, status)| (*member, sent_at(status))));
+        let since_outage = outage.began_ms_ago.map(Duration::from_millis);
+        let age_max = since_outage.map_or(EXITS_WITHIN, |since| since.saturating_sub(OUTAGE_SETTLES_WITHIN));
+        self.heartbeats.retain(|_, at| now.since(*at) < age_max);
     }
 
     fn liveness(&self, member: Member, partition: RaftGroupId) -> Liveness {
-        if self.outliving.contains(&member) {
-            return Liveness { alive_for: DISCONNECT_GRACE, will_return: true, has_left: true };
-        }
         let status = self.members.get(&member);
+        let alive_ms = status.map_or(0, |status| status.alive_ms).max(self.outage.rejoin_ms);
         Liveness {
-            alive_for: Duration::from_millis(status.map_or(self.others_ms, |status| status.alive_ms)),
+            alive_for: Duration::from_millis(alive_ms),
+            silent_for: Duration::from_millis(status.map_or(0, |status| status.silent_ms)),
             will_return: !status.is_some_and(|status| status.state.lacks(partition)),
-            has_left: self.departed.contains_key(&member),
+            contact: match status {
+                Some(status) if status.state.is_in_group() => Contact::InGroup,
+                Some(_) => Contact::Departed,
+                None if self.heartbeats.contains_key(&member) => Contact::Exited,
+                None => Contact::Unreachable,
+            },
         }
     }
 }
@@ -74,7 +72,7 @@ impl<B: IoBackend> ShardService<B> {
         loop {
             let waits_since = backend.now();
             let Some(inherited) = shares.wait_for_inherited_locks().await else { return };
-            // Moving the leaderships away is the remedy for an outliving member that has exited.
+            // The responses from before a wait are outdated.
             if backend.now().since(waits_since) > INTERVAL {
                 known.clear();
             }
@@ -89,10 +87,9 @@ impl<B: IoBackend> ShardService<B> {
             for ((group, partitions), call) in inherited.into_iter().zip(calls) {
                 let mut live = earlier.remove(&group).unwrap_or_default();
                 // A coordinator's outage says nothing about the workers, so they keep their locks.
-                if let Ok(Ok((members, others_ms))) =
-                    timeout(backend, deadline.since(backend.now()), call).await
+                if let Ok(Ok((members, outage))) = timeout(backend, deadline.since(backend.now()), call).await
                 {
-                    live.update(members, others_ms, backend.now());
+                    live.update(members, outage, backend.now());
                 }
                 for partition in partitions {
                     let liveness = |member| live.liveness(member, partition.raft_group());

@@ -12,7 +12,7 @@ use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::mirror::{ReadFinishedJobs, StoreFinishedJobs};
 use flumen_rpc::{
     Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery,
-    LeaveQueue, QueueStatus, ScanJobs,
+    LeaveQueue, QueueStatus, ReleaseUnreachable, ScanJobs,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -204,6 +204,10 @@ impl<B: IoBackend> ShardService<B> {
         let partition = self.partition(request.raft_group, None)?;
         let shares = &self.shard.jobs().shares;
         shares.was_abandoned(&partition, &shares.owner_of(&partition)?.name, request.offset)
+    }
+
+    pub(crate) async fn release_unreachable(self: Rc<Self>, request: ReleaseUnreachable) -> Result<u64> {
+        self.shard.jobs().shares.release_unreachable(&self.partition(request.raft_group, None)?).await
     }
 
     pub(crate) async fn leave_queue(self: Rc<Self>, request: LeaveQueue) -> Result<()> {

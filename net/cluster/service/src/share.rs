@@ -125,8 +125,8 @@ impl<B: IoBackend> ShardService<B> {
             by: Duration::from_millis(request.by_ms),
             held_max: Duration::from_millis(request.held_ms_max),
             expected: Duration::from_millis(request.expected_ms),
-            has_left: request.has_left,
-            is_late: request.is_late,
+            contact: request.contact,
+            reserved: Duration::from_millis(request.reserved_ms),
         };
         self.shard.jobs().shares.extend_locks(&partition, request.connection, extension)
     }

@@ -90,14 +90,9 @@ impl Cluster {
         };
         let problems = self.problems();
         let restarted = self.nodes.iter().filter(|one| Some(one.node) == node).flat_map(|one| &one.shards);
-        let mut blockers = Vec::from_iter(restarted.clone().flat_map(security::restart_blockers));
+        let blockers = Vec::from_iter(restarted.flat_map(security::restart_blockers));
         let mut warnings = self.warnings();
         warnings.retain(|warning| !blockers.contains(warning));
-        if restarted.count() > 0 {
-            let shards = self.nodes.iter().flat_map(|one| &one.shards);
-            blockers.extend(queues::restart_blocker(shards.clone()));
-            warnings.extend(queues::restart_warnings(shards));
-        }
         warnings.extend(node.into_iter().flat_map(|node| warnings::of_restart(self, node)));
         Ok(Verdict {
             ok: blockers.is_empty()

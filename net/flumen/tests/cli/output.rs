@@ -124,6 +124,7 @@ fn every_command_prints_exactly_the_keys_that_are_documented() {
         ("topic create", &["jobs", "--queue"]),
         ("queue jobs", &["mail", "--state", "ready"]),
         ("queue cancel", &["mail", "--offset", "0"]),
+        ("queue release", &["mail"]),
         ("queue stats", &[]),
         ("queue purge", &["jobs"]),
         ("queue redrive", &["jobs"]),

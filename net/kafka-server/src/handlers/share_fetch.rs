@@ -133,9 +133,9 @@ async fn authorize_share_session<B: IoBackend>(
     let Err(error) = context.authorize_group(api, &request.group) else { return Ok(()) };
     let session = sessions.share.borrow_mut().remove(request);
     if let Some(mut session) = session {
-        // It may still be running the jobs of an ordered queue, so they stay until their locks end.
+        // It may still be running the jobs of an ordered queue, so their locks stay.
         if session.held.is_some() {
-            held_jobs::forget(context, &mut session);
+            held_jobs::keep_after_expulsion(context, &mut session);
             let view = context.view();
             let is_ordered = |id| view.partition(id).is_some_and(|(topic, _)| topic.settings.orders_by_key());
             session.acquired_from.retain(|(_, raft_group)| !is_ordered(*raft_group));

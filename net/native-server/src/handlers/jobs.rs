@@ -1,13 +1,14 @@
-//! The handler of ScanJobs.
+//! The handlers of ScanJobs and ReleaseJobs.
 
 use super::reply;
 use crate::context::RequestContext;
+use crate::forward::ShardAddress;
 use bytes::Bytes;
 use flumen_engine::share_partitions::{JobPage, JobQuery, JobRow};
 use flumen_io::IoBackend;
-use flumen_model::{Code, Result};
-use flumen_rpc::ScanJobs;
-use flumen_wire::node::{ListedJob, ScanJobsReply, ScanJobsRequest};
+use flumen_model::{Code, RaftGroupId, Result};
+use flumen_rpc::{ReleaseUnreachable, ScanJobs};
+use flumen_wire::node::{ListedJob, ReleaseJobsReply, ReleaseJobsRequest, ScanJobsReply, ScanJobsRequest};
 
 pub(super) async fn scan<B: IoBackend>(
     context: &RequestContext<B>,
@@ -19,12 +20,7 @@ pub(super) async fn scan<B: IoBackend>(
     let query =
         JobQuery { from, end, key: request.has_key.then(|| request.key.to_vec()), includes_ready, cancels };
     let partition = context.shard.partition_name(raft_group);
-    // On a single node the partition may be on another shard.
-    let local = || context.router.leader_of(&context.shard.view(), raft_group).map(Ok);
-    let (node, shard) = context
-        .remote_leader(raft_group)
-        .or_else(local)
-        .ok_or_else(|| partition.error(Code::UnknownTopic, "its topic was deleted"))??;
+    let (node, shard) = leader(context, raft_group)?;
     let JobPage { jobs, next } =
         context.router.call_node(node, shard, ScanJobs { raft_group, query }).await?;
     let cancelled = Vec::from_iter(jobs.iter().filter(|job| cancels && job.state.is_cancellable()));
@@ -49,4 +45,26 @@ pub(super) async fn scan<B: IoBackend>(
         correlation,
         &ScanJobsReply { jobs: jobs.into_iter().map(listed).collect(), next },
     ))
+}
+
+pub(super) async fn release<B: IoBackend>(
+    context: &RequestContext<B>,
+    correlation: u32,
+    ReleaseJobsRequest { raft_group }: ReleaseJobsRequest,
+) -> Result<Vec<Bytes>> {
+    let (node, shard) = leader(context, raft_group)?;
+    let released = context.router.call_node(node, shard, ReleaseUnreachable { raft_group }).await?;
+    if released > 0 {
+        let partition = context.shard.partition_name(raft_group);
+        context.access.audit("release jobs", &format!("{released} of {partition}"));
+    }
+    Ok(reply::<ReleaseJobsRequest>(correlation, &ReleaseJobsReply { released }))
+}
+
+fn leader<B: IoBackend>(context: &RequestContext<B>, raft_group: RaftGroupId) -> Result<ShardAddress> {
+    // On a single node the partition may be on another shard.
+    let local = || context.router.leader_of(&context.shard.view(), raft_group).map(Ok);
+    let deleted =
+        || context.shard.partition_name(raft_group).error(Code::UnknownTopic, "its topic was deleted");
+    context.remote_leader(raft_group).or_else(local).ok_or_else(deleted)?
 }

@@ -1,4 +1,4 @@
-//! The messages that count, list and cancel the jobs of queues.
+//! The messages that count, list, cancel and release the jobs of queues.
 
 use crate::QueueDescription;
 use crate::message::message;
@@ -34,6 +34,18 @@ message! {
     struct DescribeDeliveryReply {
         /// Whether it ended without an acknowledgement: its lock expired, or its worker disconnected.
         was_abandoned: bool,
+    }
+
+    /// Gives the jobs of unreachable Kafka workers to others. It needs [`crate::node::FEATURE_WORKERS`].
+    struct ReleaseJobsRequest {
+        /// The partition.
+        raft_group: RaftGroupId,
+    }
+
+    /// The result of a release.
+    struct ReleaseJobsReply {
+        /// The number of jobs.
+        released: u64,
     }
 
     /// Lists or cancels unfinished jobs of one partition. It needs [`crate::node::FEATURE_JOB_SCANS`].

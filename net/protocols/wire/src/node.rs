@@ -54,7 +54,7 @@ pub const FEATURE_JOB_SCANS: u64 = 8192;
 pub const FEATURE_TERM_IDS: u64 = 16384;
 /// The feature bit of a node that knows PreviewRetention.
 pub const FEATURE_RETENTION_PREVIEW: u64 = 32768;
-/// The feature bit of a node that knows DescribeDelivery, and forwards Take and Settle in version 1.
+/// The feature bit of a node that knows DescribeDelivery and ReleaseJobs, and forwards Take and Settle in version 1.
 pub const FEATURE_WORKERS: u64 = 65536;
 
 /// All feature bits of this release.
@@ -161,6 +161,8 @@ kinds! {
         PreviewRetention = 72, PreviewRetentionRequest => PreviewRetentionReply, Answered, Any, since 1;
         /// Returns how a job's last delivery ended.
         DescribeDelivery = 73, DescribeDeliveryRequest => DescribeDeliveryReply, Answered, Any, since 1;
+        /// Releases the jobs of unreachable Kafka workers.
+        ReleaseJobs = 74, ReleaseJobsRequest => ReleaseJobsReply, Answered, Any, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -51,6 +51,7 @@ struct Member {
     session_deadline: Mono,
     /// Much earlier than the session's deadline, because locks depend on it.
     alive_until: Mono,
+    heartbeat_at: Mono,
     bytes: u64,
 }
 
@@ -65,7 +66,12 @@ impl Member {
             }
             None => ShareMemberState::HasOnly(Vec::new()),
         };
-        ShareMemberStatus { alive_ms: self.alive_until.since(now).as_millis() as u64, needs_ms: 0, state }
+        ShareMemberStatus {
+            alive_ms: self.alive_until.since(now).as_millis() as u64,
+            silent_ms: now.since(self.heartbeat_at).as_millis() as u64,
+            needs_ms: 0,
+            state,
+        }
     }
 
     fn assigned(&self) -> Assigned {
@@ -80,7 +86,7 @@ impl Member {
 
 fn connected_status(alive_until: Mono, now: Mono) -> ShareMemberStatus {
     let alive_ms = alive_until.since(now).as_millis() as u64;
-    ShareMemberStatus { alive_ms, needs_ms: 0, state: ShareMemberState::LeftButConnected }
+    ShareMemberStatus { alive_ms, state: ShareMemberState::LeftButConnected, ..Default::default() }
 }
 
 #[derive(Debug, Default)]
@@ -257,6 +263,7 @@ impl ShareMembers {
             .saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS)
             .max(CONSUMER_HEARTBEAT_MS.0)
             .min(stored.heartbeat_ms_max());
+        member.heartbeat_at = now;
         member.alive_until = now.plus(ALIVE_MIN.max(millis(heartbeat_interval_ms) + HEARTBEAT_DELAY));
         Ok(HeartbeatResponse {
             member: id.into(),

@@ -6,6 +6,7 @@
 
 use super::locks::{extended_for, running_below};
 use super::redelivery::may_send_again;
+use super::reservations::Reservation;
 use super::{
     ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, InheritedLocks, PartitionBounds, Slot,
     not_acquired,
@@ -412,6 +413,7 @@ impl IndexedJobs<'_> {
                     deliveries,
                     is_disconnected: false,
                     busy_until: Mono(0),
+                    reservation: Reservation::default(),
                 },
             );
         }

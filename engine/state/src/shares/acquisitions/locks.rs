@@ -1,9 +1,10 @@
 //! The replicated locks of an ordered queue. The leader commits a lock before it sends the job, so the next
 //! leader knows exactly which jobs may be running, and delivers all other keys at once.
 
+use super::reservations::{Contact, OUTAGE_SETTLES_WITHIN, Reservation};
 use super::worker_risks::WorkerRisks;
 use super::{AT_ONCE, Acquired, Acquisitions, HELD_MAX, Holder, Member, Slot, not_acquired};
-use crate::shares::{Ledger, RecordState};
+use crate::shares::{Ledger, OffsetRanges, RecordState};
 use flumen_model::{Mono, Offset, Result};
 use rangemap::{RangeMap, RangeSet};
 use std::collections::BTreeSet;
@@ -31,10 +32,12 @@ pub(super) const NO_SESSION: u64 = 0;
 pub struct Liveness {
     /// The time for which it counts as alive.
     pub alive_for: Duration,
+    /// The time since its last heartbeat, if it is in its group.
+    pub silent_for: Duration,
     /// It is not known to have lost the partition, so its next fetch will get the job again.
     pub will_return: bool,
-    /// It has left its group.
-    pub has_left: bool,
+    /// The leader's contact with it.
+    pub contact: Contact,
 }
 
 /// What a lock keeper knows of the Kafka worker on one connection. The time of a job starts with its delivery, or
@@ -47,10 +50,10 @@ pub struct LockExtension {
     pub held_max: Duration,
     /// The time within which a job ends if all are shorter than their lock, and the worker does not pause.
     pub expected: Duration,
-    /// The worker has left its group.
-    pub has_left: bool,
-    /// Its jobs together have outlasted one lock time, so it may soon leave.
-    pub is_late: bool,
+    /// The leader's contact with the worker.
+    pub contact: Contact,
+    /// The time that a long fetch may need after the next leader has lost the contact; zero for any other.
+    pub reserved: Duration,
 }
 
 /// The locks that a connection holds, other than inherited ones.
@@ -94,6 +97,7 @@ impl InheritedLocks {
                         deliveries,
                         is_disconnected: false,
                         busy_until: Mono(0),
+                        reservation: Reservation::of(holder),
                     },
                 );
                 holders.insert(range.clone(), holder);
@@ -184,8 +188,11 @@ pub(super) fn running_below(
     below.filter(|(_, slot)| matches!(slot, Slot::Acquired { .. })).map(|(range, _)| range.clone())
 }
 
-fn locked(holder: Holder, lock: Duration, deliveries: u8) -> RecordState {
-    RecordState::Locked { deliveries, holder, lock_ms: u32::try_from(lock.as_millis()).unwrap_or(u32::MAX) }
+/// The replicated state of an acquired slot.
+fn locked(slot: &Slot) -> Option<RecordState> {
+    let Slot::Acquired { holder, lock, deliveries, reservation, .. } = *slot else { return None };
+    let lock_ms = u32::try_from(lock.as_millis()).unwrap_or(u32::MAX);
+    Some(RecordState::Locked { deliveries, holder: reservation.encode(holder), lock_ms })
 }
 
 impl Acquisitions {
@@ -221,12 +228,14 @@ impl Acquisitions {
     /// `by` ends a grace period after the worker's last heartbeat. While the connection is open, that heartbeat
     /// counts as a renewal instead, so a delay of the next ones does not end the locks.
     pub fn extend_locks(&mut self, connection: u64, now: Mono, extension: LockExtension) -> HeldLocks {
-        let LockExtension { by, held_max, expected, has_left, is_late } = extension;
+        let LockExtension { by, held_max, expected, contact, reserved } = extension;
         let mut extended = Vec::new();
         let mut owner = None;
         let mut held = HeldLocks::None;
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
-            if let Slot::Acquired { holder, since, until, lock, is_disconnected, busy_until, .. } = &mut slot
+            if let Slot::Acquired {
+                holder, since, until, lock, is_disconnected, busy_until, reservation, ..
+            } = &mut slot
                 && holder.connection == connection
                 && !self.inherited.contains(range.start)
             {
@@ -236,8 +245,9 @@ impl Acquisitions {
                 let start = (*since).max(*busy_until);
                 let to = to.min(start.plus(held_max.max(*lock))).min(since.plus(HELD_MAX));
                 self.recent_risks.extend(until, to, (start, *lock), now);
-                if is_late {
-                    self.recent_risks.record_late(start, now);
+                reservation.is_in_use = contact == Contact::Unreachable;
+                if reservation.update(reserved) {
+                    self.changed_reservations.insert(range.clone());
                 }
                 let is_exceeded = !by.is_zero() && now.since(start) > expected.max(*lock);
                 held = held.max(if is_exceeded { HeldLocks::Exceeded } else { HeldLocks::InTime });
@@ -248,8 +258,8 @@ impl Acquisitions {
         if let Some(holder) = owner.filter(|holder| !self.extended.contains(holder)) {
             self.note_extended(holder);
         }
-        if has_left && owner.is_some() {
-            self.recent_risks.record_departed(now);
+        if owner.is_some() {
+            self.recent_risks.record_contact(contact, now);
         }
         held
     }
@@ -339,29 +349,42 @@ impl Acquisitions {
         self.recent_risks.at(now)
     }
 
-    /// Extends the locks from an earlier leader by the time for which their members count as alive. This leader
-    /// cannot know how many jobs a member holds in other partitions, so it assumes a full fetch.
+    /// Extends the locks from an earlier leader by the time for which their members count as alive, or by their
+    /// reservation. Without one, this leader cannot know how many jobs a member holds in other partitions, so it
+    /// assumes a full fetch.
     pub fn extend_inherited_locks(&mut self, liveness: impl Fn(Member) -> Liveness, now: Mono) {
         self.inherited_checked_at = now;
         let mut extended = Vec::new();
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
-            if let Slot::Acquired { holder, since, until, lock, busy_until, .. } = &mut slot
+            if let Slot::Acquired { holder, since, until, lock, busy_until, reservation, .. } = &mut slot
                 && self.inherited.contains(range.start)
             {
-                let Liveness { alive_for, will_return, has_left } = liveness(holder.member);
-                if has_left {
-                    self.recent_risks.record_departed(now);
-                }
+                let Liveness { mut alive_for, silent_for, will_return, contact } = liveness(holder.member);
                 let for_jobs = if will_return { *lock * JOBS_PER_FETCH } else { Duration::ZERO };
                 let start = (*since).max(*busy_until);
-                if !alive_for.is_zero() {
-                    self.recent_risks.record_late(start, now);
-                    // A new coordinator needs some seconds to learn that a worker has left.
-                    if now.since(*since) < DISCONNECT_GRACE {
-                        self.recent_risks.record_awaited(now);
-                    }
-                }
                 let latest = start.plus(for_jobs.max(TIME_FOR_JOBS_MAX)).min(since.plus(HELD_MAX));
+                // The age of its fetch is unknown, and each change of the leader would restart the count.
+                let is_long = contact == Contact::Departed
+                    || contact == Contact::InGroup && now.since(start) > OUTAGE_SETTLES_WITHIN + silent_for;
+                let reserved = match reservation.time() {
+                    _ if contact == Contact::Exited => Duration::ZERO,
+                    Duration::ZERO if is_long => *lock * JOBS_PER_FETCH,
+                    known => known,
+                };
+                if reservation.update(reserved) {
+                    self.changed_reservations.insert(range.clone());
+                }
+                let is_in_use = contact == Contact::Unreachable
+                    && !reserved.is_zero()
+                    && (reservation.is_in_use || alive_for < DISCONNECT_GRACE);
+                match (std::mem::replace(&mut reservation.is_in_use, is_in_use), is_in_use) {
+                    (false, true) => alive_for = reserved.max(alive_for),
+                    (true, false) => *until = since.plus(*lock),
+                    _ => {}
+                }
+                if is_in_use || contact == Contact::Departed {
+                    self.recent_risks.record_contact(contact, now);
+                }
                 self.recent_risks.extend(until, now.plus(alive_for).min(latest), (start, *lock), now);
                 extended.push((range.clone(), slot));
             }
@@ -369,23 +392,26 @@ impl Acquisitions {
         self.slots.extend(extended);
     }
 
-    /// The states that replicate the locks from before the queue had its order; `None` once they are
-    /// proposed.
-    pub fn resolve_earlier_locks(&self) -> Option<Vec<(Range<Offset>, RecordState)>> {
-        let resolve = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
-            Slot::Acquired { holder, lock, deliveries, .. }
-                if self.inherited.has_adopted || !self.inherited.contains(range.start) =>
-            {
-                Some((range.clone(), locked(holder, lock, deliveries)))
-            }
-            _ => None,
+    /// The states that replicate the locks from before the queue had its order, or those whose reservation has
+    /// changed; `None` once they are proposed.
+    pub fn resolve_unreplicated_locks(&self) -> Option<Vec<(Range<Offset>, RecordState)>> {
+        if self.has_replicated_locks && self.changed_reservations.first().is_none() {
+            return None;
+        }
+        let is_earlier = |range: &Range<Offset>| {
+            !self.has_replicated_locks
+                && (self.inherited.has_adopted || !self.inherited.contains(range.start))
         };
-        (!self.has_replicated_locks).then(|| self.slots.iter().filter_map(resolve).collect())
+        let unreplicated = self.slots.iter().filter(|(range, _)| {
+            is_earlier(range) || self.changed_reservations.within((*range).clone()).next().is_some()
+        });
+        Some(unreplicated.filter_map(|(range, slot)| Some((range.clone(), locked(slot)?))).collect())
     }
 
-    /// Notes that the states of [`Acquisitions::resolve_earlier_locks`] are proposed.
+    /// Notes that the states of [`Acquisitions::resolve_unreplicated_locks`] are proposed.
     pub fn mark_locks_replicated(&mut self) {
         self.has_replicated_locks = true;
+        self.changed_reservations = OffsetRanges::default();
     }
 
     /// The states that replicate a worker's new locks.
@@ -397,13 +423,12 @@ impl Acquisitions {
         owner: Holder,
         acquired: &[Acquired],
     ) -> Result<Vec<(Range<Offset>, RecordState)>> {
-        let resolve = |&Acquired { first, end, .. }: &Acquired| match self.slots.get_key_value(&first) {
-            Some((held, &Slot::Acquired { holder, lock, deliveries, .. }))
-                if holder == owner && end <= held.end =>
-            {
-                Ok((first..end, locked(holder, lock, deliveries)))
-            }
-            _ => Err(not_acquired(&(first..end))),
+        let resolve = |&Acquired { first, end, .. }: &Acquired| {
+            let own = self.slots.get_key_value(&first).filter(|(held, slot)| {
+                end <= held.end && matches!(slot, Slot::Acquired { holder, .. } if *holder == owner)
+            });
+            let state = own.and_then(|(_, slot)| locked(slot)).ok_or_else(|| not_acquired(&(first..end)))?;
+            Ok((first..end, state))
         };
         acquired.iter().map(resolve).collect()
     }

@@ -1,25 +1,21 @@
 //! What the extensions of Kafka workers' locks show, for the status of an ordered queue's partition.
 
-use super::TIME_FOR_JOBS_MAX;
+use super::{Contact, TIME_FOR_JOBS_MAX};
 use flumen_model::Mono;
 use std::time::Duration;
 
 /// A risk ends this long after the last extension that has shown it.
 const ENDS_AFTER: Duration = Duration::from_secs(5);
-/// A restart waits for a fetch of this age. Twice this time, for one change of the leader, is still below the default
-/// `max.poll.interval.ms`. With a lower limit, a large healthy fleet always has a worker to wait for.
-const AWAITED_AFTER: Duration = Duration::from_secs(120);
 
 /// The current risks of a partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WorkerRisks {
     /// A worker's locks are extended beyond [`TIME_FOR_JOBS_MAX`], so it may hang.
     pub has_long_fetch: bool,
-    /// A worker that has left its group holds locks. It would not reconnect after a restart.
+    /// A worker that has left its group holds locks.
     pub has_departed_worker: bool,
-    /// A worker may leave its group during a restart. Its fetch has outlasted [`AWAITED_AFTER`], or the leader is
-    /// too new to know whether the worker has left.
-    pub has_awaited_worker: bool,
+    /// A worker without a connection holds locks by their reservation. It may be dead.
+    pub has_unreachable_worker: bool,
 }
 
 /// The end of each risk.
@@ -27,7 +23,7 @@ pub struct WorkerRisks {
 pub(super) struct RecentRisks {
     long_fetch: Mono,
     departed: Mono,
-    awaited: Mono,
+    unreachable: Mono,
 }
 
 impl RecentRisks {
@@ -35,23 +31,16 @@ impl RecentRisks {
         WorkerRisks {
             has_long_fetch: now < self.long_fetch,
             has_departed_worker: now < self.departed,
-            has_awaited_worker: now < self.awaited,
+            has_unreachable_worker: now < self.unreachable,
         }
     }
 
-    pub(super) fn record_departed(&mut self, now: Mono) {
-        self.departed = now.plus(ENDS_AFTER);
-    }
-
-    /// Notes a live worker's lock that has run since `start`.
-    pub(super) fn record_late(&mut self, start: Mono, now: Mono) {
-        if now.since(start) > AWAITED_AFTER {
-            self.record_awaited(now);
+    pub(super) fn record_contact(&mut self, contact: Contact, now: Mono) {
+        match contact {
+            Contact::Departed => self.departed = now.plus(ENDS_AFTER),
+            Contact::Unreachable => self.unreachable = now.plus(ENDS_AFTER),
+            Contact::InGroup | Contact::Exited => {}
         }
-    }
-
-    pub(super) fn record_awaited(&mut self, now: Mono) {
-        self.awaited = now.plus(ENDS_AFTER);
     }
 
     /// Moves the `end` of a `lock` that has run since `start` to `to`, unless that is earlier.

@@ -14,7 +14,7 @@ use crate::mirror::{
 };
 use crate::queue::{
     Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
-    ScanJobs,
+    ReleaseUnreachable, ScanJobs,
 };
 use crate::request::{
     AlterTopic, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds, CompactedRecords,
@@ -35,8 +35,8 @@ use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, AuthenticatedHeartbeat, ClearOffsets, CommitOffsets,
     CommittedOffset, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus,
     DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
-    GroupDescription, GroupListing, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, LeaveGroup,
-    ListConsumerGroups, ListGroupSettings, ListGroups, ListLiveShareMembers, ShareGroup,
+    GroupDescription, GroupListing, Heartbeat, HeartbeatOutage, HeartbeatResponse, JoinGroup, JoinResponse,
+    LeaveGroup, ListConsumerGroups, ListGroupSettings, ListGroups, ListLiveShareMembers, ShareGroup,
     ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMemberStatus, SyncGroup, SyncResponse,
 };
 use flumen_engine::health::HealthReport;
@@ -119,9 +119,10 @@ archived! {
     ReleaseMarkers,
     DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
     ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs, CloseShareSession, DescribeDelivery,
-    ExtendLocks, ShareMemberLiveness, ListLiveShareMembers, AnnounceRenewal,
+    ExtendLocks, ShareMemberLiveness, ListLiveShareMembers, AnnounceRenewal, ReleaseUnreachable,
     // Responses.
-    JobPage, FinishedPage, (u64, u64), ShareMemberStatus, (Vec<(String, ShareMemberStatus)>, u64),
+    JobPage, FinishedPage, (u64, u64), (ShareMemberStatus, HeartbeatOutage),
+    (Vec<(String, ShareMemberStatus)>, HeartbeatOutage),
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,
     Vec<Result<Option<TaskResult>>>, Vec<Result<Vec<(Offset, Offset)>>>,
     bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>,

@@ -12,7 +12,7 @@ use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::mirror::*;
 use crate::queue::{
     Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
-    ScanJobs,
+    ReleaseUnreachable, ScanJobs,
 };
 use crate::request::{
     AlterTopic, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds, CompactedRecords,
@@ -34,10 +34,10 @@ use flumen_engine::groups::{
     ClearOffsets, CommitOffsets, CommittedOffset, ConsumerDescription, ConsumerGroupDescription,
     ConsumerHeartbeat, ConsumerSettings, ConsumerStatus, DeleteGroups, DeleteOffsets, DescribeConsumerGroups,
     DescribeGroups, DescribeShareGroups, FetchOffsets, GroupDescription, GroupListing, GroupStatus,
-    Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, Joined, JoinedMember, LeaveGroup, LeavingMember,
-    ListConsumerGroups, ListGroupSettings, ListGroups, ListLiveShareMembers, MemberDescription, Protocol,
-    ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMemberState,
-    ShareMemberStatus, SyncGroup, SyncResponse, TopicOffsets,
+    Heartbeat, HeartbeatOutage, HeartbeatResponse, JoinGroup, JoinResponse, Joined, JoinedMember, LeaveGroup,
+    LeavingMember, ListConsumerGroups, ListGroupSettings, ListGroups, ListLiveShareMembers,
+    MemberDescription, Protocol, ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat,
+    ShareMemberLiveness, ShareMemberState, ShareMemberStatus, SyncGroup, SyncResponse, TopicOffsets,
 };
 use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
@@ -48,7 +48,9 @@ use flumen_engine::producers::{BatchMetadata, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
 use flumen_engine::security::SecurityChange;
 use flumen_engine::share_partitions::{FinishedPage, JobPage, JobQuery, JobRow};
-use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
+use flumen_engine::shares::{
+    AcknowledgeType, Acquired, Contact, Counts, Holder, Member, Share, Start, Terms,
+};
 use flumen_engine::shares::{HeldJobs, JobState};
 use flumen_engine::tiering::api::{Task, TaskResult, TierReport, TierTotals};
 use flumen_engine::{Acks, Appended, CompactedChunk, Records};
@@ -183,9 +185,10 @@ structs! {
     Acknowledge { raft_group member acknowledgements }
     LeaveQueue { raft_group connection }
     CloseShareSession { raft_group connection }
-    ExtendLocks { raft_group connection by_ms held_ms_max expected_ms has_left is_late }
+    ExtendLocks { raft_group connection by_ms held_ms_max expected_ms contact reserved_ms }
     AnnounceRenewal { share member raft_groups age_ms valid_ms }
     DescribeDelivery { raft_group offset }
+    ReleaseUnreachable { raft_group }
     Holder { member connection }
     QueueStatus { counts first end since }
     Counts { ready acquired waiting dead }
@@ -259,8 +262,9 @@ structs! {
     ShareHeartbeat { group member epoch client_id client_host topics }
     DescribeShareGroups { groups }
     ShareMemberLiveness { group member needs_ms is_connected }
-    ShareMemberStatus { alive_ms needs_ms state }
+    ShareMemberStatus { alive_ms silent_ms needs_ms state }
     ListLiveShareMembers { group }
+    HeartbeatOutage { rejoin_ms began_ms_ago }
     ShareGroupDescription { stored live is_partial }
     ShareGroup { settings topics }
     AlterShareGroup { group change }
@@ -294,6 +298,7 @@ one_of! {
         AcknowledgeType::Accept, AcknowledgeType::Release(Sample::draw(rng)), AcknowledgeType::Reject,
         AcknowledgeType::Renew, AcknowledgeType::Return,;
     Start: rng => Start::Latest, Start::Earliest, Start::Ago(Sample::draw(rng)),;
+    Contact: rng => Contact::InGroup, Contact::Departed, Contact::Unreachable, Contact::Exited,;
     ShareMemberState: rng =>
         ShareMemberState::Unknown, ShareMemberState::Left, ShareMemberState::LeftButConnected,
         ShareMemberState::HasAll, ShareMemberState::HasOnly(Sample::draw(rng)),;

@@ -2,7 +2,7 @@
 
 use super::snapshot::{number, strings};
 use super::warnings::topics;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
@@ -48,9 +48,15 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
         warnings.extend(list("departed_workers").next().map(|partition| {
             format!(
                 "a Kafka worker has left its group, as after max.poll.interval.ms, but still holds jobs of \
-                 {queue}/{partition}; restarting a node now can reorder their keys. The nodes log its address \
-                 with \"has left its group\". Wait for it, or restart it if it hangs. If it has exited and this warning stays, \
-                 restart the leader or move its leaderships with `flumen cluster maintenance NODE`"
+                 {queue}/{partition}, and their keys wait; the nodes log its address with \"has left its group\". \
+                 If it hangs, restart it"
+            )
+        }));
+        warnings.extend(list("unreachable_workers").next().map(|partition| {
+            format!(
+                "a Kafka worker lost its connections during a long fetch and may still run jobs of \
+                 {queue}/{partition}, so their keys wait; if every worker that was busy then has exited or polled \
+                 again, run `flumen queue release {queue}`"
             )
         }));
         for (hash, partition) in list("keys").map(|key| (number(key, "/0"), number(key, "/1"))) {
@@ -64,37 +70,6 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
         }
     }
     warnings
-}
-
-/// The reason to restart no node now. A worker that has left its group does not reconnect before its next poll, so
-/// it would look dead. The text names no queue, because a check without a login shows it.
-pub(super) fn restart_blocker<'a>(shards: impl Iterator<Item = &'a Value>) -> Option<String> {
-    let all =
-        Vec::from_iter(shards.filter_map(|shard| shard["queue_risks"].as_object()).flat_map(Map::values));
-    let blockers = [
-        (
-            "departed_workers",
-            "a Kafka worker has left its group but still holds ordered jobs, which a restart can reorder; wait for \
-             it, or restart it if it hangs. The warnings of `flumen cluster check` name its queue",
-        ),
-        (
-            "awaited_workers",
-            "a Kafka worker has held ordered jobs for over two minutes, or their leader has just changed, and a \
-             restart can reorder them; wait. If that keeps happening, lower the workers' max.poll.records",
-        ),
-    ];
-    let blocker = blockers.into_iter().find(|(key, _)| all.iter().any(|risks| !risks[key][0].is_null()));
-    blocker.map(|(_, text)| text.to_owned())
-}
-
-/// The partitions behind [`restart_blocker`] that no other warning names.
-pub(super) fn restart_warnings<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
-    let queues = shards.filter_map(|shard| shard["queue_risks"].as_object()).flatten();
-    let warning = |(queue, risks): (&String, &Value)| {
-        let partition = risks["awaited_workers"][0].as_u64()?;
-        Some(format!("a restart waits for a worker of {queue}/{partition}"))
-    };
-    queues.filter_map(warning).collect()
 }
 
 fn of_settings(shards: &[&Value]) -> impl Iterator<Item = String> {

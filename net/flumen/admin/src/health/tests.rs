@@ -49,19 +49,12 @@ fn a_limit_of_the_coordinator_warns_and_then_fails_the_check_but_allows_restarts
 }
 
 #[test]
-fn a_departed_worker_with_ordered_jobs_forbids_restarts_without_naming_its_queue_in_public() {
-    let cluster = cluster(|all| all[1]["queue_risks"] = json!({ "payments": { "departed_workers": [3] } }));
+fn an_unreachable_worker_is_a_warning_with_its_remedy() {
+    let cluster =
+        cluster(|all| all[1]["queue_risks"] = json!({ "payments": { "unreachable_workers": [3] } }));
     assert_eq!(results(&cluster), (true, vec![]));
-    assert!(cluster.warnings().concat().contains("payments/3"));
-    let public = cluster.public_verdict(Check::Restart(None)).unwrap();
-    assert!(!public.ok && !public.problems.concat().contains("payments"));
-}
-
-#[test]
-fn an_awaited_worker_forbids_restarts_and_only_their_check_warns() {
-    let cluster = cluster(|all| all[1]["queue_risks"] = json!({ "payments": { "awaited_workers": [3] } }));
-    assert_eq!((results(&cluster), cluster.warnings().len()), ((true, vec![]), 0));
-    assert!(cluster.verdict(Check::Restart(None)).unwrap().warnings.concat().contains("payments/3"));
+    assert!(cluster.warnings().concat().contains("`flumen queue release payments`"));
+    assert!(cluster.verdict(Check::Restart(None)).unwrap().ok);
 }
 
 #[test]

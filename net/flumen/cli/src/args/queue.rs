@@ -20,6 +20,15 @@ pub enum QueueCommand {
     Jobs(JobsArgs),
     /// Remove unfinished jobs by offset or key, so that no worker gets them.
     Cancel(CancelArgs),
+    /// Give the ordered jobs of unreachable Kafka workers to other workers.
+    #[command(after_help = "\
+A Kafka worker that loses its connections during a long fetch keeps its jobs, because it may still be running
+them. Use this command when the status warns of such a worker, and it has exited. If it is alive, it runs its
+jobs out of order. Workers with a connection keep their jobs.")]
+    Release {
+        /// The queue.
+        name: String,
+    },
     /// Print a queue's dead-letter records, which are stored in the topic dlq.NAME.
     #[command(alias = "dead")]
     DeadLetters {

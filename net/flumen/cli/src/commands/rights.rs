@@ -170,7 +170,9 @@ impl Rights<'_> {
             QueueCommand::Stats { name: Some(name) } => self.require(&[(Describe, Topic(name))]),
             QueueCommand::Jobs(args) => self.require(&[(Read, Topic(&args.jobs.name))]),
             QueueCommand::Cancel(args) => self.require(&[(Delete, Topic(&args.jobs.name))]),
-            QueueCommand::Purge { name } => self.require(&[(Delete, Topic(name))]),
+            QueueCommand::Purge { name } | QueueCommand::Release { name } => {
+                self.require(&[(Delete, Topic(name))])
+            }
             QueueCommand::DeadLetters { name } => {
                 self.require(&[(Read, Topic(&format!("{DEAD_LETTER_PREFIX}{name}")))])
             }

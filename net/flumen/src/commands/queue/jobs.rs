@@ -1,4 +1,4 @@
-//! `flumen queue jobs` and `flumen queue cancel`.
+//! `flumen queue jobs`, `flumen queue cancel` and `flumen queue release`.
 
 use flumen_admin::jobs::{self, Cancellation, JobList, ListLimits};
 use flumen_admin::node_client::NodeClient;
@@ -8,7 +8,8 @@ use flumen_cli::print::table::{Align, Table};
 use flumen_cli::print::{OutputFormat, note, units};
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, UnixMillis};
 use flumen_wire::TopicMetadata;
-use flumen_wire::node::ScanJobsRequest;
+use flumen_wire::node::{FEATURE_WORKERS, ReleaseJobsRequest, ScanJobsRequest};
+use serde::Serialize;
 use std::time::{Duration, Instant};
 
 /// How long a cancellation waits for the transactions that are open at its start.
@@ -141,4 +142,27 @@ pub(super) fn cancel(args: &CancelArgs, client: &mut NodeClient, output: OutputF
         }
         _ => Ok(()),
     }
+}
+
+#[derive(Serialize)]
+struct Release<'a> {
+    name: &'a str,
+    released: u64,
+}
+
+pub(super) fn release(name: &str, client: &mut NodeClient, output: OutputFormat) -> Result<()> {
+    client.require(FEATURE_WORKERS)?;
+    let topic = client.topic(name)?;
+    let mut done = Release { name, released: 0 };
+    let result = topic.partitions.iter().try_for_each(|partition| {
+        done.released += client.call_node(&ReleaseJobsRequest { raft_group: partition.group })?.released;
+        Ok(())
+    });
+    if result.is_ok() || done.released > 0 {
+        output.print(&done, |done| format!("released {} of {name}\n", units::counted(done.released, "job")));
+    }
+    if result.is_ok() && done.released == 0 && output != OutputFormat::Json {
+        note("note: no unreachable worker holds a job; to free the jobs of a connected worker, stop it");
+    }
+    result
 }

@@ -37,14 +37,16 @@ pub(super) fn keep<B: IoBackend>(
         link: Link::Open,
         observed: Observed::default(),
     };
+    // The first extension also reserves the locks of a long fetch, which a single job does not need.
+    let safe_for = if jobs.time_max > lock { jobs.long_after().min(lock / 2) } else { lock / 2 };
     session.held = Some(jobs.clone());
-    context.server.lock_keeper.keep(session.holder.connection, jobs, lock / 2);
+    context.server.lock_keeper.keep(session.holder.connection, jobs, safe_for);
 }
 
 /// The session fetches, or renews a job.
 pub(super) fn record_poll<B: IoBackend>(context: &RequestContext<B>, session: &ShareSession) {
     if session.held.is_some() {
-        context.server.lock_keeper.record_poll(session.holder.connection);
+        context.server.lock_keeper.record(session.holder.connection, HeldJobs::record_poll);
     }
 }
 
@@ -72,8 +74,14 @@ pub(super) fn keep_after_disconnect<B: IoBackend>(
         jobs.time_max = jobs.time_max.max(TIME_FOR_JOBS_MAX);
     }
     let is_idle = is_java_client(context) && idle_for >= JAVA_CLOSES_AFTER;
-    jobs.link = if is_idle { Link::Outlived } else { Link::Broken };
+    jobs.record_disconnect(is_idle, context.server.backend().now());
     keeper.keep(session.holder.connection, jobs, Duration::ZERO);
+}
+
+/// The node ends the session because its member has lost the right on the group.
+pub(super) fn keep_after_expulsion<B: IoBackend>(context: &RequestContext<B>, session: &mut ShareSession) {
+    context.server.lock_keeper.record(session.holder.connection, HeldJobs::record_expulsion);
+    session.held = None;
 }
 
 /// The number of nodes from which the worker can hold jobs at the same time.

@@ -15,3 +15,4 @@ mod offsets;
 mod ordered_locks;
 mod producer;
 mod reader;
+mod unreachable_workers;

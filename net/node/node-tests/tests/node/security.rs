@@ -5,5 +5,6 @@ mod authorization_native;
 pub mod fixture;
 mod login;
 mod metadata;
+mod revoked_workers;
 mod startup;
 mod tls;

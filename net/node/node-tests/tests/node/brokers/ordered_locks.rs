@@ -5,7 +5,7 @@ use crate::brokers::fixture::{SECOND, Three, on_three, others, topic};
 use crate::share_groups::fixture::{ACCEPT, Fixture, Member, QUEUE, RENEW, TOPIC};
 use flumen_io::IoBackend;
 use flumen_kafka::codes;
-use flumen_wire::{StatusRequest, TakeRequest};
+use flumen_wire::TakeRequest;
 use std::rc::Rc;
 
 async fn fixture_on(three: &Three, id: i32) -> Fixture {
@@ -13,7 +13,7 @@ async fn fixture_on(three: &Three, id: i32) -> Fixture {
 }
 
 /// A member that holds 16 jobs with locks of 10 s.
-async fn busy_member(three: &Three) -> Member {
+pub(super) async fn busy_member(three: &Three) -> Member {
     let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
     three.make(topic(TOPIC, 1, 3, &settings)).await;
     let leader = three.leader(TOPIC).await;
@@ -26,7 +26,7 @@ async fn busy_member(three: &Three) -> Member {
 }
 
 /// A [`busy_member`] whose leader was killed, and the node to which it has reconnected.
-async fn member_of_a_killed_leader(three: &Three) -> (Member, i32) {
+pub(super) async fn member_of_a_killed_leader(three: &Three) -> (Member, i32) {
     let mut member = busy_member(three).await;
     let leader = three.leader(TOPIC).await;
     let survivor = others(leader)[0];
@@ -35,7 +35,7 @@ async fn member_of_a_killed_leader(three: &Three) -> (Member, i32) {
     (member, survivor)
 }
 
-async fn has_free_job(three: &Three, survivor: i32) -> bool {
+pub(super) async fn has_free_job(three: &Three, survivor: i32) -> bool {
     let leader = three.metadata(survivor, &[TOPIC]).await.unwrap().leaders()[0];
     let mut member = fixture_on(three, leader).await.member_on(three.client(leader).await, TOPIC).await;
     !member.acquire(9, 100).await.is_empty()
@@ -224,55 +224,6 @@ fn a_member_keeps_its_jobs_from_an_earlier_leader_beyond_five_minutes_only_while
                 member.join(if is_assigned { TOPIC } else { "other" }).await;
             }
             assert_eq!(has_free_job(&three, survivor).await, !is_assigned);
-        });
-    }
-}
-
-async fn reports(three: &Three, survivor: i32, risk: &str) -> bool {
-    let leader = three.metadata(survivor, &[TOPIC]).await.unwrap().leaders()[0];
-    let status = three.worker_client(leader, 0).await.call(&StatusRequest {}).await.unwrap();
-    status.json.contains(&format!(r#""{risk}":[0]"#))
-}
-
-#[test]
-fn a_new_leader_awaits_a_member_for_some_seconds_and_again_after_two_minutes() {
-    on_three(31, move |three| async move {
-        let (member, survivor) = member_of_a_killed_leader(&three).await;
-        for second in 0..140 {
-            three.backend.sleep(SECOND).await;
-            member.join(TOPIC).await;
-            if [4, 7, 20, 110, 139].contains(&second) {
-                let is_awaited = reports(&three, survivor, "awaited_workers").await;
-                assert_eq!(is_awaited, !(20..=110).contains(&second), "{second}");
-            }
-        }
-        let leader = three.metadata(survivor, &[TOPIC]).await.unwrap().leaders()[0];
-        let mut session = member.session_for(three.client(leader).await, 0);
-        while let [(_, first, last, _)] = session.acquire(500, 100).await[..] {
-            assert_eq!(session.acknowledge(first, last, &[ACCEPT]).await, 0);
-        }
-        three.backend.sleep(6 * SECOND).await;
-        assert!(!reports(&three, survivor, "awaited_workers").await);
-    });
-}
-
-#[test]
-fn a_member_that_leaves_after_a_change_of_the_leader_keeps_its_jobs_unless_it_disconnects_at_once() {
-    for (seconds, keeps_jobs) in [(700, true), (2, false)] {
-        on_three(31, move |three| async move {
-            let (member, survivor) = member_of_a_killed_leader(&three).await;
-            for _ in 0..20 {
-                three.backend.sleep(SECOND).await;
-                member.join(TOPIC).await;
-            }
-            assert!(!reports(&three, survivor, "departed_workers").await);
-            member.heartbeat(-1).await;
-            three.backend.sleep(seconds * SECOND).await;
-            assert!(reports(&three, survivor, "departed_workers").await);
-            drop(member);
-            three.backend.sleep(20 * SECOND).await;
-            assert_eq!(has_free_job(&three, survivor).await, !keeps_jobs);
-            assert_eq!(reports(&three, survivor, "departed_workers").await, keeps_jobs);
         });
     }
 }

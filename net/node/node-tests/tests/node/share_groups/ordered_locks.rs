@@ -340,43 +340,6 @@ fn the_status_reports_a_member_that_has_left_for_as_long_as_it_holds_jobs() {
 }
 
 #[test]
-fn the_status_reports_a_fetch_that_outlasts_two_minutes_unless_its_member_renews() {
-    for renews in [false, true] {
-        on_a_node(move |fixture| async move {
-            let (mut member, epoch) = member_with_sixteen_jobs(&fixture, false).await;
-            for _ in 0..3 {
-                assert!(!reports(&fixture, "awaited_workers").await);
-                send_heartbeats(&fixture, &member, epoch, 45).await;
-                if renews {
-                    assert_eq!(member.acknowledge(5, 20, &[RENEW]).await, 0);
-                }
-            }
-            assert_eq!(reports(&fixture, "awaited_workers").await, !renews);
-            assert_eq!(member.acknowledge(5, 20, &[ACCEPT]).await, 0);
-            wait(&fixture, 6).await;
-            assert!(!reports(&fixture, "awaited_workers").await);
-        });
-    }
-}
-
-#[test]
-fn the_status_does_not_report_a_member_whose_fetches_are_usually_that_long() {
-    on_a_node(|fixture| async move {
-        let (mut member, epoch) = member_with_sixteen_jobs(&fixture, false).await;
-        // It then gets all that it requests, however slow it is.
-        assert_eq!(member.acknowledge(5, 20, &[RENEW]).await, 0);
-        send_heartbeats(&fixture, &member, epoch, 150).await;
-        assert_eq!(member.acknowledge(5, 20, &[ACCEPT]).await, 0);
-        fixture.produce(0, 4).await;
-        assert_eq!(member.acquire(500, 100).await, [(0, 21, 24, 1)]);
-        send_heartbeats(&fixture, &member, epoch, 180).await;
-        assert!(!reports(&fixture, "awaited_workers").await);
-        send_heartbeats(&fixture, &member, epoch, 15).await;
-        assert!(reports(&fixture, "awaited_workers").await);
-    });
-}
-
-#[test]
 fn the_renewal_of_a_job_that_another_member_has_finished_is_refused() {
     on_a_node(|fixture| async move {
         let (mut member, _) = new_java_member(&fixture, 1).await;

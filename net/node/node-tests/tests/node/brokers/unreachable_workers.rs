@@ -1,0 +1,126 @@
+//! Tests of a Kafka worker that leaves its group during a long fetch, and loses its connections to a restart. It
+//! does not reconnect before it has run its jobs.
+
+use super::ordered_locks::{busy_member, has_free_job, member_of_a_killed_leader};
+use crate::brokers::fixture::{SECOND, Three, on_three, others};
+use crate::share_groups::fixture::{Member, TOPIC};
+use flumen_io::IoBackend;
+use flumen_wire::StatusRequest;
+use flumen_wire::node::ReleaseJobsRequest;
+
+async fn leader(three: &Three, survivor: i32) -> i32 {
+    three.metadata(survivor, &[TOPIC]).await.unwrap().leaders()[0]
+}
+
+async fn reports(three: &Three, survivor: i32, risk: &str) -> bool {
+    let client = three.worker_client(leader(three, survivor).await, 0).await;
+    client.call(&StatusRequest {}).await.unwrap().json.contains(&format!(r#""{risk}":[0]"#))
+}
+
+/// Returns the number of released jobs.
+async fn release(three: &Three, survivor: i32) -> u64 {
+    let client = three.worker_client(survivor, 0).await;
+    let raft_group = client.groups(TOPIC).await[0];
+    client.call_node(&ReleaseJobsRequest { raft_group }).await.unwrap().released
+}
+
+async fn stay_in_group(three: &Three, member: &Member, seconds: u32) {
+    for _ in 0..seconds {
+        three.backend.sleep(SECOND).await;
+        member.join(TOPIC).await;
+    }
+}
+
+async fn restart(three: &Three, node: i32) {
+    three.kill(node);
+    three.backend.sleep(SECOND).await;
+    three.start(node);
+}
+
+#[test]
+fn a_member_whose_heartbeats_end_with_a_restart_has_the_time_for_its_fetch() {
+    for victim in 1..=3 {
+        on_three(31, move |three| async move {
+            let session = busy_member(&three).await;
+            let member = session.session_for(three.client(victim).await, 0);
+            stay_in_group(&three, &member, 7).await;
+            restart(&three, victim).await;
+            three.backend.sleep(150 * SECOND).await;
+            assert!(!has_free_job(&three, victim).await, "node {victim}");
+            three.backend.sleep(40 * SECOND).await;
+            assert!(has_free_job(&three, victim).await, "node {victim}");
+        });
+    }
+}
+
+#[test]
+fn a_member_that_has_left_keeps_its_jobs_through_a_rolling_restart() {
+    on_three(31, move |three| async move {
+        let member = busy_member(&three).await;
+        member.heartbeat(-1).await;
+        three.backend.sleep(7 * SECOND).await;
+        for node in 1..=3 {
+            restart(&three, node).await;
+            three.backend.sleep(10 * SECOND).await;
+        }
+        three.backend.sleep(110 * SECOND).await;
+        assert!(!has_free_job(&three, 1).await);
+        assert!(reports(&three, 1, "unreachable_workers").await);
+        assert_eq!(release(&three, 1).await, 16);
+        assert!(has_free_job(&three, 1).await);
+    });
+}
+
+#[test]
+fn a_member_whose_fetch_becomes_long_under_a_new_leader_keeps_its_jobs_through_the_next_restart() {
+    for choice in 0..2 {
+        on_three(31, move |three| async move {
+            let mut member = busy_member(&three).await;
+            let first = three.leader(TOPIC).await;
+            restart(&three, first).await;
+            let second = others(first)[choice];
+            member.client = three.client(second).await;
+            stay_in_group(&three, &member, 9).await;
+            restart(&three, second).await;
+            three.backend.sleep(400 * SECOND).await;
+            assert!(!has_free_job(&three, first).await, "node {second}");
+        });
+    }
+}
+
+#[test]
+fn a_member_that_dies_after_a_change_of_the_leader_loses_the_jobs_of_its_long_fetch() {
+    for seconds in [6, 12] {
+        on_three(31, move |three| async move {
+            let mut member = busy_member(&three).await;
+            stay_in_group(&three, &member, 7).await;
+            let first = three.leader(TOPIC).await;
+            let survivor = others(first)[0];
+            three.kill(first);
+            member.client = three.client(survivor).await;
+            stay_in_group(&three, &member, seconds).await;
+            drop(member);
+            three.backend.sleep(8 * SECOND).await;
+            assert!(has_free_job(&three, survivor).await, "{seconds}");
+        });
+    }
+}
+
+#[test]
+fn a_member_that_leaves_after_a_change_of_the_leader_keeps_its_jobs_unless_it_disconnects_at_once() {
+    for (seconds, keeps_jobs) in [(700, true), (2, false)] {
+        on_three(31, move |three| async move {
+            let (member, survivor) = member_of_a_killed_leader(&three).await;
+            stay_in_group(&three, &member, 20).await;
+            assert!(!reports(&three, survivor, "departed_workers").await);
+            member.heartbeat(-1).await;
+            three.backend.sleep(seconds * SECOND).await;
+            assert!(reports(&three, survivor, "departed_workers").await);
+            assert_eq!(release(&three, survivor).await, 0);
+            drop(member);
+            three.backend.sleep(20 * SECOND).await;
+            assert_eq!(has_free_job(&three, survivor).await, !keeps_jobs);
+            assert_eq!(reports(&three, survivor, "unreachable_workers").await, keeps_jobs);
+        });
+    }
+}
