@@ -34,6 +34,10 @@ const KAFKA_JOB_TIME: Duration = Duration::from_millis(100);
 const SLOW_JOB_TIME: Duration = Duration::from_millis(1500);
 /// The jobs of some fetches wait this long in the client, while its application pauses between two polls.
 const PAUSE: Duration = Duration::from_secs(7);
+/// A worker whose jobs take this long leaves its group, as after a short `max.poll.interval.ms`.
+const SLOWEST_JOB_TIME: Duration = Duration::from_millis(2800);
+/// A worker that has left its group then closes the idle connection of its heartbeats.
+const IDLE_AFTER: Duration = Duration::from_secs(12);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const JOBS: u64 = 4 * KEYS;
 /// KIP-932's acknowledgement type.
@@ -118,11 +122,12 @@ impl HealthyWorkers {
     }
 
     /// A share consumer with librdkafka's defaults: it requests 500 jobs, runs them one at a time, and accepts
-    /// them with its next fetch. Sometimes it pauses, its jobs become slower, the leader changes, or it loses
-    /// the connection of its session.
+    /// them with its next fetch. Sometimes it pauses, its jobs become slower, it leaves its group, the leader
+    /// changes, or it loses the connection of its session.
     async fn work_without_renewals(self: Rc<Self>, number: u32) {
         let mut rng = rng::stream(self.context.plan.seed, 0x7300 + u64::from(number));
-        let heartbeats = self.context.backend.spawn(self.clone().send_heartbeats(number));
+        let has_left = Rc::new(Cell::new(false));
+        let heartbeats = self.context.backend.spawn(self.clone().send_heartbeats(number, has_left.clone()));
         let mut client = partition_client(&self.context);
         let mut epoch = 0;
         let mut finished: Vec<AcknowledgementBatch> = Vec::new();
@@ -147,7 +152,11 @@ impl HealthyWorkers {
                 continue;
             };
             epoch += 1;
-            let job_time = if rng.one_in(4) { SLOW_JOB_TIME } else { KAFKA_JOB_TIME };
+            let job_time = match (rng.one_in(4), rng.coin()) {
+                (true, true) => SLOWEST_JOB_TIME,
+                (true, false) => SLOW_JOB_TIME,
+                (false, _) => KAFKA_JOB_TIME,
+            };
             if rng.one_in(6) {
                 epoch = 0;
                 client.disconnect();
@@ -163,6 +172,7 @@ impl HealthyWorkers {
                 }
             }
             self.context.backend.sleep(pause).await;
+            has_left.set(job_time == SLOWEST_JOB_TIME && job_time * jobs as u32 > IDLE_AFTER);
             for acquired in part.acquired_records {
                 for offset in acquired.first_offset..=acquired.last_offset {
                     self.run_jobs(&[offset as u64], job_time).await;
@@ -174,6 +184,7 @@ impl HealthyWorkers {
                         .with_acknowledge_types(vec![ACCEPT]),
                 );
             }
+            has_left.set(false);
             // A new session cannot acknowledge the jobs of an earlier one.
             if epoch == 0 {
                 finished.clear();
@@ -193,17 +204,26 @@ impl HealthyWorkers {
         self.context.count("healthy workers: leader changes during a fetch", 1);
     }
 
-    async fn send_heartbeats(self: Rc<Self>, number: u32) {
+    async fn send_heartbeats(self: Rc<Self>, number: u32, has_left: Rc<Cell<bool>>) {
         let mut client = partition_client(&self.context);
         // Joining again is a valid heartbeat too.
         let request = ShareGroupHeartbeatRequest::default()
             .with_group_id(GroupId(StrBytes::from_static_str(TOPIC)))
             .with_member_id(format!("healthy-{number}").into())
             .with_subscribed_topic_names(Some(vec![TopicName(StrBytes::from_static_str(TOPIC))]));
+        let leave = request.clone().with_member_epoch(-1);
         while !self.is_over.get() {
+            let is_leave = has_left.get();
             let response: Option<ShareGroupHeartbeatResponse> =
-                client.request(Api::ShareGroupHeartbeat, &request).await;
+                client.request(Api::ShareGroupHeartbeat, if is_leave { &leave } else { &request }).await;
             match response {
+                Some(_) if is_leave => {
+                    if !self.context.until(IDLE_AFTER, || !has_left.get()).await {
+                        client.disconnect();
+                        self.context.count("healthy workers: fetches without group and heartbeats", 1);
+                        self.context.until(RECOVERY_TIMEOUT, || !has_left.get()).await;
+                    }
+                }
                 Some(response) if response.error_code == codes::NONE => {
                     self.context.backend.sleep(HEARTBEAT_INTERVAL).await;
                 }
