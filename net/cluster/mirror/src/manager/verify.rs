@@ -232,8 +232,9 @@ async fn compare_bounds<B: IoBackend>(pair: &PartitionPair<'_, B>) -> Result<Bou
     let context = pair.context;
     let mut local = pair.describe().await?;
     let source_start = pair.source_bound(Bound::Start).await?;
-    let stable = pair.source_bound(Bound::Stable).await?;
+    // In this order, only a transaction keeps the stable offset of a busy partition below its end.
     let end = pair.source_bound(Bound::End).await?;
+    let stable = pair.source_bound(Bound::Stable).await?.min(end);
     if let Some(link) = pair.topic.link.as_ref()
         && pair.topic.active_link().is_none()
     {
@@ -261,7 +262,7 @@ async fn compare_bounds<B: IoBackend>(pair: &PartitionPair<'_, B>) -> Result<Bou
     let (earlier, later) = (source_start.min(local.log_start), source_start.max(local.log_start));
     let (side, place) =
         if local.log_start == later { (Side::Here, "here") } else { (Side::Source, "at the source") };
-    let retention = pair.retention(side).await?;
+    let retention = if earlier < later { pair.retention(side).await? } else { Retention::Forever };
     let start = if matches!(retention, Retention::Size | Retention::Consumed) { later } else { earlier };
     let by_size = (retention == Retention::Size && earlier < later).then(|| {
         format!(

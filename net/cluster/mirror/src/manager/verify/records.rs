@@ -168,6 +168,13 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         if with_size(None) != Retention::Size || self.context.shard.settings_of(self.topic).is_tiered() {
             return Ok(with_size(None));
         }
+        let is_empty = match side {
+            Side::Here => self.describe().await.map(|own| own.log_start >= own.end)?,
+            Side::Source => self.source_bound(Bound::Start).await? >= self.source_bound(Bound::End).await?,
+        };
+        if is_empty {
+            return Ok(with_size(Some(0)));
+        }
         let sizes = status::call_leaders(self.context, vec![self.raft_group], DiskBytes).await?;
         Ok(with_size(Some(sizes[&self.raft_group].clone()?)))
     }
@@ -188,8 +195,13 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
         let next = theirs.next.min(own.next).min(range.end);
         let mut compared = Compared { next, ..Compared::default() };
         let both = [&theirs, &own].into_iter().flat_map(|side| side.records.range(range.start..next));
-        let (own_retention, their_retention) =
-            (self.retention(Side::Here).await?, self.retention(Side::Source).await?);
+        // The rule can take requests, and matters only below a side's start.
+        let rule_of = async |side, start| match start > range.start {
+            true => self.retention(side).await,
+            false => Ok(Retention::Forever),
+        };
+        let own_retention = rule_of(Side::Here, own.log_start).await?;
+        let their_retention = rule_of(Side::Source, theirs.log_start).await?;
         let (is_compacted, compares_keys, now) =
             (self.is_compacted(), self.compares_keys(), self.context.wall());
         for offset in BTreeSet::from_iter(both.map(|(offset, _)| *offset)) {

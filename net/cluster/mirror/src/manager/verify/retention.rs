@@ -28,9 +28,9 @@ impl Retention {
         bytes: Option<u64>,
     ) -> Retention {
         // A size limit leaves at least that size, and the copy has all that the side with the later start has. The
-        // margin is for its lag.
+        // margin is for its lag and its rewritten markers.
         let may_have_reached =
-            |limit: u64| own.is_compacted() || bytes.is_none_or(|bytes| bytes >= limit / 2);
+            |limit: u64| own.is_compacted() || bytes.is_none_or(|bytes| bytes >= limit - limit / 64);
         if source.is_queue() || topic.starts_with(DEAD_LETTER_PREFIX) || topic.ends_with("-repartition") {
             Retention::Consumed
         } else if !own.deletes_by_retention() {

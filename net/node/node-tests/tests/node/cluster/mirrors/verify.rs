@@ -118,6 +118,11 @@ fn a_size_limit_explains_deleted_records_only_in_a_partition_that_has_reached_it
                 "{limit}: {differences}"
             );
             assert_eq!(sites.not_compared().await.contains("retention.bytes"), limit == "10");
+            match is_here {
+                true => sites.trim(4).await,
+                false => sites.log(0).start = 4,
+            }
+            assert!(sites.differences().await.contains("no retention explains"), "{limit}");
         });
     }
 }
