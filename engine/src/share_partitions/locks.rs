@@ -74,15 +74,20 @@ impl<B: IoBackend> PendingLocks<B> {
 }
 
 impl<B: IoBackend> SharePartitions<B> {
-    /// Gives the jobs of a queue's unreachable Kafka workers to others, and returns their number.
+    /// Gives the jobs of a queue's unreachable Kafka workers to others, and returns their number. `with_departed`
+    /// includes the connected workers that have left their group.
     ///
     /// # Errors
     /// As [`Self::owner_of`] and [`Self::acknowledge`].
-    pub async fn release_unreachable(&self, partition: &Rc<Partition<B>>) -> Result<u64> {
+    pub async fn release_unreachable(
+        &self,
+        partition: &Rc<Partition<B>>,
+        with_departed: bool,
+    ) -> Result<u64> {
         self.wait_to_acknowledge().await;
         let (owner, now) = (self.owner_of(partition)?, self.delivery_time());
         let states = partition.with_acquisitions(&owner.name, now, |acquisitions, _, rules| {
-            acquisitions.resolve_unreachable(rules, now)
+            acquisitions.resolve_unreachable(with_departed, rules, now)
         })?;
         let Some(states) = states.filter(|states| !states.is_empty()) else { return Ok(0) };
         let released = states.iter().map(|(range, _)| range.end.0 - range.start.0).sum();

@@ -1,7 +1,7 @@
 //! The unfinished jobs of one share session of an ordered queue, and how long their locks may last. No I/O.
 
 use flumen_engine::groups::{HeartbeatOutage, ShareMemberLiveness, ShareMemberState, ShareMemberStatus};
-use flumen_engine::shares::{Contact, DISCONNECT_GRACE, LONG_FETCH_AFTER, TIME_FOR_JOBS_MAX};
+use flumen_engine::shares::{Contact, DISCONNECT_GRACE, TIME_FOR_JOBS_MAX, long_fetch_after};
 use flumen_io::Mono;
 use flumen_model::{RaftGroupId, ShardId};
 use std::collections::BTreeSet;
@@ -108,22 +108,19 @@ impl HeldJobs {
         now.since(self.sent_at.max(self.observed.polled_at))
     }
 
-    /// The time without a poll after which the fetch is long. Its client may then leave the group at any time,
-    /// unless it has taken as long before.
-    pub(crate) fn long_after(&self) -> Duration {
-        LONG_FETCH_AFTER.max(self.survived)
-    }
-
-    /// Notes that the worker was alive `ago`. A fetch that needs only the one lock time which any new leader grants
-    /// is never long.
+    /// Notes that the worker was alive `ago`. Its client does not leave the group in a fetch as long as earlier ones,
+    /// and any new leader grants one lock time.
     fn record_life(&mut self, ago: Duration, now: Mono) {
+        let long_after = long_fetch_after(self.lock).max(self.survived);
         self.observed.is_in_long_fetch |=
-            self.since_poll(now) > self.long_after() + ago && self.time_to_run() > self.lock;
+            self.since_poll(now) > long_after + ago && self.time_to_run() > self.lock;
     }
 
     /// The time that the next leader must grant even if it cannot reach the worker.
     pub(crate) fn reserved(&self) -> Duration {
-        if self.observed.is_in_long_fetch || self.has_left() { self.time_to_run() } else { Duration::ZERO }
+        let has_probably_exited = self.link == Link::Broken && self.observed.may_be_dead;
+        let is_needed = (self.observed.is_in_long_fetch || self.has_left()) && !has_probably_exited;
+        if is_needed { self.time_to_run() } else { Duration::ZERO }
     }
 
     pub(crate) fn contact(&self) -> Contact {
@@ -287,6 +284,6 @@ mod tests {
     fn a_worker_in_a_long_fetch_may_have_left_while_its_coordinator_changed() {
         assert_eq!(alive_without_rejoining(20, false), DISCONNECT_GRACE);
         assert_eq!(alive_without_rejoining(20, true), Duration::ZERO);
-        assert_eq!(alive_without_rejoining(3, false), Duration::ZERO);
+        assert_eq!(alive_without_rejoining(9, false), Duration::ZERO);
     }
 }

@@ -12,7 +12,7 @@ mod worker_risks;
 pub use indexed::{IndexedJobs, Scan};
 pub use job_states::JobState;
 pub use locks::{DISCONNECT_GRACE, HeldLocks, Liveness, LockExtension, TIME_FOR_JOBS_MAX};
-pub use reservations::{Contact, LONG_FETCH_AFTER, OUTAGE_SETTLES_WITHIN};
+pub use reservations::{Contact, long_fetch_after};
 pub use worker_risks::WorkerRisks;
 
 use super::gaps::WindowGaps;
@@ -472,7 +472,7 @@ impl Acquisitions {
                         AcknowledgeType::Renew,
                     ) if holder.member == member => {
                         let until = now.mono.plus(lock).min(since.plus(HELD_MAX));
-                        reservation.is_in_use = false;
+                        reservation.contact = Contact::InGroup;
                         renewed.push((
                             part,
                             Slot::Acquired {

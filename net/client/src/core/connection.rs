@@ -137,7 +137,8 @@ impl Connection {
                 | node::FEATURE_MIRRORS
                 | node::FEATURE_RETENTION_PREVIEW
                 | node::FEATURE_TERM_IDS
-                | node::FEATURE_TIERING,
+                | node::FEATURE_TIERING
+                | node::FEATURE_WORKERS,
             ..hello.clone()
         };
         let mut connection = Connection::greet(&hello)?;

@@ -85,6 +85,8 @@ pub struct DescribeDelivery {
 pub struct ReleaseUnreachable {
     /// The partition.
     pub raft_group: RaftGroupId,
+    /// Whether to include the connected workers that have left their group.
+    pub with_departed: bool,
 }
 
 /// Requests the [`QueueStatus`] of queue partitions.

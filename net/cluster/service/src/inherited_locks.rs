@@ -6,7 +6,7 @@
 
 use crate::ShardService;
 use flumen_engine::groups::{HeartbeatOutage, ListLiveShareMembers, ShareMemberStatus};
-use flumen_engine::shares::{Contact, Liveness, Member, OUTAGE_SETTLES_WITHIN};
+use flumen_engine::shares::{Contact, Liveness, Member};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::RaftGroupId;
@@ -21,6 +21,8 @@ const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(1);
 /// A member that disappears this soon after its last heartbeat has exited. That covers a leave and the reports of
 /// its connection. A later one may have closed an idle connection, and does not replace it before its next poll.
 const EXITS_WITHIN: Duration = Duration::from_secs(15);
+/// A heartbeat this long after a node's failure shows that the worker has not been cut off by it.
+const OUTAGE_SETTLES_WITHIN: Duration = Duration::from_secs(2);
 
 /// What the coordinator has said of one share group.
 #[derive(Default)]

@@ -207,7 +207,8 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     pub(crate) async fn release_unreachable(self: Rc<Self>, request: ReleaseUnreachable) -> Result<u64> {
-        self.shard.jobs().shares.release_unreachable(&self.partition(request.raft_group, None)?).await
+        let partition = self.partition(request.raft_group, None)?;
+        self.shard.jobs().shares.release_unreachable(&partition, request.with_departed).await
     }
 
     pub(crate) async fn leave_queue(self: Rc<Self>, request: LeaveQueue) -> Result<()> {

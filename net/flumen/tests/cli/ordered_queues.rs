@@ -139,6 +139,7 @@ fn jobs_are_listed_and_cancelled_unless_they_run() {
     assert_output(&node.run(&words("queue cancel q --key b --dry-run")), 0, "would cancel 2 jobs");
     assert_eq!(states(&node, ""), "0:running 1:blocked 2:scheduled 3:blocked");
     assert_output(&node.run(&words("queue cancel q --key a")), 75, "1 running job");
+    assert_output(&node.run(&words("queue release q --departed")), 0, "released 0 jobs of q");
     assert_output(&node.run(&words("queue cancel q --offset 2")), 0, "cancelled 1 job of q");
     assert_output(&node.run(&words("queue cancel q --offset 2")), 64, "no unfinished job");
     assert_eq!(node.ok(&words("queue consume q --count 2")), "next\nready\n");

@@ -50,10 +50,11 @@ pub(super) async fn scan<B: IoBackend>(
 pub(super) async fn release<B: IoBackend>(
     context: &RequestContext<B>,
     correlation: u32,
-    ReleaseJobsRequest { raft_group }: ReleaseJobsRequest,
+    ReleaseJobsRequest { raft_group, with_departed }: ReleaseJobsRequest,
 ) -> Result<Vec<Bytes>> {
     let (node, shard) = leader(context, raft_group)?;
-    let released = context.router.call_node(node, shard, ReleaseUnreachable { raft_group }).await?;
+    let released =
+        context.router.call_node(node, shard, ReleaseUnreachable { raft_group, with_departed }).await?;
     if released > 0 {
         let partition = context.shard.partition_name(raft_group);
         context.access.audit("release jobs", &format!("{released} of {partition}"));

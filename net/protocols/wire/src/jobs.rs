@@ -40,6 +40,8 @@ message! {
     struct ReleaseJobsRequest {
         /// The partition.
         raft_group: RaftGroupId,
+        /// Whether to include the connected workers that have left their group.
+        with_departed: bool,
     }
 
     /// The result of a release.

@@ -1,7 +1,7 @@
 //! The replicated locks of an ordered queue. The leader commits a lock before it sends the job, so the next
 //! leader knows exactly which jobs may be running, and delivers all other keys at once.
 
-use super::reservations::{Contact, OUTAGE_SETTLES_WITHIN, Reservation};
+use super::reservations::{Contact, Reservation, long_fetch_after};
 use super::worker_risks::WorkerRisks;
 use super::{AT_ONCE, Acquired, Acquisitions, HELD_MAX, Holder, Member, Slot, not_acquired};
 use crate::shares::{Ledger, OffsetRanges, RecordState};
@@ -245,7 +245,7 @@ impl Acquisitions {
                 let start = (*since).max(*busy_until);
                 let to = to.min(start.plus(held_max.max(*lock))).min(since.plus(HELD_MAX));
                 self.recent_risks.extend(until, to, (start, *lock), now);
-                reservation.is_in_use = contact == Contact::Unreachable;
+                reservation.contact = contact;
                 if reservation.update(reserved) {
                     self.changed_reservations.insert(range.clone());
                 }
@@ -363,9 +363,8 @@ impl Acquisitions {
                 let for_jobs = if will_return { *lock * JOBS_PER_FETCH } else { Duration::ZERO };
                 let start = (*since).max(*busy_until);
                 let latest = start.plus(for_jobs.max(TIME_FOR_JOBS_MAX)).min(since.plus(HELD_MAX));
-                // The age of its fetch is unknown, and each change of the leader would restart the count.
                 let is_long = contact == Contact::Departed
-                    || contact == Contact::InGroup && now.since(start) > OUTAGE_SETTLES_WITHIN + silent_for;
+                    || contact == Contact::InGroup && now.since(start) > long_fetch_after(*lock) + silent_for;
                 let reserved = match reservation.time() {
                     _ if contact == Contact::Exited => Duration::ZERO,
                     Duration::ZERO if is_long => *lock * JOBS_PER_FETCH,
@@ -374,17 +373,18 @@ impl Acquisitions {
                 if reservation.update(reserved) {
                     self.changed_reservations.insert(range.clone());
                 }
+                let was_in_use = reservation.contact == Contact::Unreachable;
                 let is_in_use = contact == Contact::Unreachable
                     && !reserved.is_zero()
-                    && (reservation.is_in_use || alive_for < DISCONNECT_GRACE);
-                match (std::mem::replace(&mut reservation.is_in_use, is_in_use), is_in_use) {
+                    && (was_in_use || alive_for < DISCONNECT_GRACE);
+                match (was_in_use, is_in_use) {
                     (false, true) => alive_for = reserved.max(alive_for),
                     (true, false) => *until = since.plus(*lock),
                     _ => {}
                 }
-                if is_in_use || contact == Contact::Departed {
-                    self.recent_risks.record_contact(contact, now);
-                }
+                reservation.contact =
+                    if is_in_use || contact == Contact::Departed { contact } else { Contact::InGroup };
+                self.recent_risks.record_contact(reservation.contact, now);
                 self.recent_risks.extend(until, now.plus(alive_for).min(latest), (start, *lock), now);
                 extended.push((range.clone(), slot));
             }

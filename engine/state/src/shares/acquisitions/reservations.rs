@@ -9,11 +9,8 @@ use flumen_model::Offset;
 use std::ops::Range;
 use std::time::Duration;
 
-/// A fetch counts as long from this age on, unless its worker is known to take longer without leaving its group.
-pub const LONG_FETCH_AFTER: Duration = Duration::from_secs(5);
-/// A heartbeat this long after a node's failure shows that the worker has not been cut off by it.
-pub const OUTAGE_SETTLES_WITHIN: Duration = Duration::from_secs(2);
-
+/// Twice this time, for one change of the leader, is still below the default `max.poll.interval.ms`.
+const LONG_FETCH_AFTER_MAX: Duration = Duration::from_secs(120);
 /// The upper half of a replicated connection id that carries a reservation. Earlier releases take it for any other
 /// id. If a random id has it, a dead worker's jobs merely wait longer.
 const TAG: u64 = 0xffff_ffff;
@@ -21,10 +18,17 @@ const TAG_SHIFT: u32 = 32;
 /// The bits below the seconds stay, because they can name a broker.
 const SECONDS_SHIFT: u32 = 16;
 
+/// The age from which a fetch is long. A worker that dies during a restart stalls the keys of a long fetch, so an
+/// ordinary fetch must stay below it.
+pub fn long_fetch_after(lock: Duration) -> Duration {
+    lock.min(LONG_FETCH_AFTER_MAX)
+}
+
 /// A leader's contact with a worker that holds locks.
-#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Contact {
-    /// It sends heartbeats.
+    /// It sends heartbeats, or has only just stopped.
+    #[default]
     InGroup,
     /// It has left its group, but has a connection.
     Departed,
@@ -38,8 +42,8 @@ pub enum Contact {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reservation {
     seconds: u16,
-    /// The worker is unreachable, so only the reservation keeps the lock.
-    pub(super) is_in_use: bool,
+    /// While the worker is unreachable, only the reservation keeps the lock.
+    pub(super) contact: Contact,
 }
 
 impl Reservation {
@@ -47,7 +51,7 @@ impl Reservation {
     pub(super) fn of(holder: Holder) -> Reservation {
         let is_tagged = holder.connection >> TAG_SHIFT == TAG;
         let seconds = if is_tagged { (holder.connection >> SECONDS_SHIFT) as u16 } else { 0 };
-        Reservation { seconds, is_in_use: false }
+        Reservation { seconds, contact: Contact::InGroup }
     }
 
     /// The holder of the replicated lock.
@@ -75,10 +79,18 @@ impl Reservation {
 }
 
 impl Acquisitions {
-    /// The states that give the jobs of unreachable workers to others.
-    pub fn resolve_unreachable(&self, rules: &Rules, now: Now) -> Vec<(Range<Offset>, RecordState)> {
+    /// The states that give the jobs of unreachable workers to others, and `with_departed` also those of connected
+    /// workers that have left their group.
+    pub fn resolve_unreachable(
+        &self,
+        with_departed: bool,
+        rules: &Rules,
+        now: Now,
+    ) -> Vec<(Range<Offset>, RecordState)> {
         let release = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
-            Slot::Acquired { deliveries, reservation: Reservation { is_in_use: true, .. }, .. } => {
+            Slot::Acquired { deliveries, reservation: Reservation { contact, .. }, .. }
+                if contact == Contact::Unreachable || contact == Contact::Departed && with_departed =>
+            {
                 Some((range.clone(), state(AcknowledgeType::Return, deliveries, rules, now.wall)))
             }
             _ => None,

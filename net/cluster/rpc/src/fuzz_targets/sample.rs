@@ -188,7 +188,7 @@ structs! {
     ExtendLocks { raft_group connection by_ms held_ms_max expected_ms contact reserved_ms }
     AnnounceRenewal { share member raft_groups age_ms valid_ms }
     DescribeDelivery { raft_group offset }
-    ReleaseUnreachable { raft_group }
+    ReleaseUnreachable { raft_group with_departed }
     Holder { member connection }
     QueueStatus { counts first end since }
     Counts { ready acquired waiting dead }

@@ -49,7 +49,7 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
             format!(
                 "a Kafka worker has left its group, as after max.poll.interval.ms, but still holds jobs of \
                  {queue}/{partition}, and their keys wait; the nodes log its address with \"has left its group\". \
-                 If it hangs, restart it"
+                 If it hangs, restart it. If its machine has failed, run `flumen queue release {queue} --departed`"
             )
         }));
         warnings.extend(list("unreachable_workers").next().map(|partition| {

@@ -24,10 +24,13 @@ pub enum QueueCommand {
     #[command(after_help = "\
 A Kafka worker that loses its connections during a long fetch keeps its jobs, because it may still be running
 them. Use this command when the status warns of such a worker, and it has exited. If it is alive, it runs its
-jobs out of order. Workers with a connection keep their jobs.")]
+jobs out of order. Workers that are in their group keep their jobs.")]
     Release {
         /// The queue.
         name: String,
+        /// Include the workers that have left their group but seem connected, as after their machine has failed.
+        #[arg(long)]
+        departed: bool,
     },
     /// Print a queue's dead-letter records, which are stored in the topic dlq.NAME.
     #[command(alias = "dead")]

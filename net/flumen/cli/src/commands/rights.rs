@@ -170,7 +170,7 @@ impl Rights<'_> {
             QueueCommand::Stats { name: Some(name) } => self.require(&[(Describe, Topic(name))]),
             QueueCommand::Jobs(args) => self.require(&[(Read, Topic(&args.jobs.name))]),
             QueueCommand::Cancel(args) => self.require(&[(Delete, Topic(&args.jobs.name))]),
-            QueueCommand::Purge { name } | QueueCommand::Release { name } => {
+            QueueCommand::Purge { name } | QueueCommand::Release { name, .. } => {
                 self.require(&[(Delete, Topic(name))])
             }
             QueueCommand::DeadLetters { name } => {

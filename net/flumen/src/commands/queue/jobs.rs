@@ -150,19 +150,27 @@ struct Release<'a> {
     released: u64,
 }
 
-pub(super) fn release(name: &str, client: &mut NodeClient, output: OutputFormat) -> Result<()> {
+pub(super) fn release(
+    name: &str,
+    with_departed: bool,
+    client: &mut NodeClient,
+    output: OutputFormat,
+) -> Result<()> {
     client.require(FEATURE_WORKERS)?;
     let topic = client.topic(name)?;
     let mut done = Release { name, released: 0 };
     let result = topic.partitions.iter().try_for_each(|partition| {
-        done.released += client.call_node(&ReleaseJobsRequest { raft_group: partition.group })?.released;
+        done.released +=
+            client.call_node(&ReleaseJobsRequest { raft_group: partition.group, with_departed })?.released;
         Ok(())
     });
     if result.is_ok() || done.released > 0 {
         output.print(&done, |done| format!("released {} of {name}\n", units::counted(done.released, "job")));
     }
     if result.is_ok() && done.released == 0 && output != OutputFormat::Json {
-        note("note: no unreachable worker holds a job; to free the jobs of a connected worker, stop it");
+        note(
+            "note: no unreachable worker holds a job; to free the jobs of a connected worker, stop it, or see --departed",
+        );
     }
     result
 }

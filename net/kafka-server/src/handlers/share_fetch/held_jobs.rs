@@ -37,10 +37,8 @@ pub(super) fn keep<B: IoBackend>(
         link: Link::Open,
         observed: Observed::default(),
     };
-    // The first extension also reserves the locks of a long fetch, which a single job does not need.
-    let safe_for = if jobs.time_max > lock { jobs.long_after().min(lock / 2) } else { lock / 2 };
     session.held = Some(jobs.clone());
-    context.server.lock_keeper.keep(session.holder.connection, jobs, safe_for);
+    context.server.lock_keeper.keep(session.holder.connection, jobs, lock / 2);
 }
 
 /// The session fetches, or renews a job.

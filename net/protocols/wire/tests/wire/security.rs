@@ -117,7 +117,7 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
         "0000 01000000 1100000000000000 0200000000000000",
     ),
     (FrameKind::DescribeDelivery, "1100000000000000 0200000000000000", "0000 01"),
-    (FrameKind::ReleaseJobs, "1100000000000000", "0000 0200000000000000"),
+    (FrameKind::ReleaseJobs, "1100000000000000 01", "0000 0200000000000000"),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -392,5 +392,8 @@ fn a_scan_of_jobs_has_its_documented_bytes() {
         DescribeDeliveryRequest { raft_group: RaftGroupId(17), offset: Offset(2) },
         DescribeDeliveryReply { was_abandoned: true },
     );
-    check(ReleaseJobsRequest { raft_group: RaftGroupId(17) }, ReleaseJobsReply { released: 2 });
+    check(
+        ReleaseJobsRequest { raft_group: RaftGroupId(17), with_departed: true },
+        ReleaseJobsReply { released: 2 },
+    );
 }

@@ -18,10 +18,10 @@ async fn reports(three: &Three, survivor: i32, risk: &str) -> bool {
 }
 
 /// Returns the number of released jobs.
-async fn release(three: &Three, survivor: i32) -> u64 {
+async fn release(three: &Three, survivor: i32, with_departed: bool) -> u64 {
     let client = three.worker_client(survivor, 0).await;
     let raft_group = client.groups(TOPIC).await[0];
-    client.call_node(&ReleaseJobsRequest { raft_group }).await.unwrap().released
+    client.call_node(&ReleaseJobsRequest { raft_group, with_departed }).await.unwrap().released
 }
 
 async fn stay_in_group(three: &Three, member: &Member, seconds: u32) {
@@ -43,7 +43,7 @@ fn a_member_whose_heartbeats_end_with_a_restart_has_the_time_for_its_fetch() {
         on_three(31, move |three| async move {
             let session = busy_member(&three).await;
             let member = session.session_for(three.client(victim).await, 0);
-            stay_in_group(&three, &member, 7).await;
+            stay_in_group(&three, &member, 13).await;
             restart(&three, victim).await;
             three.backend.sleep(150 * SECOND).await;
             assert!(!has_free_job(&three, victim).await, "node {victim}");
@@ -66,7 +66,7 @@ fn a_member_that_has_left_keeps_its_jobs_through_a_rolling_restart() {
         three.backend.sleep(110 * SECOND).await;
         assert!(!has_free_job(&three, 1).await);
         assert!(reports(&three, 1, "unreachable_workers").await);
-        assert_eq!(release(&three, 1).await, 16);
+        assert_eq!(release(&three, 1, false).await, 16);
         assert!(has_free_job(&three, 1).await);
     });
 }
@@ -80,7 +80,7 @@ fn a_member_whose_fetch_becomes_long_under_a_new_leader_keeps_its_jobs_through_t
             restart(&three, first).await;
             let second = others(first)[choice];
             member.client = three.client(second).await;
-            stay_in_group(&three, &member, 9).await;
+            stay_in_group(&three, &member, 25).await;
             restart(&three, second).await;
             three.backend.sleep(400 * SECOND).await;
             assert!(!has_free_job(&three, first).await, "node {second}");
@@ -89,11 +89,54 @@ fn a_member_whose_fetch_becomes_long_under_a_new_leader_keeps_its_jobs_through_t
 }
 
 #[test]
+fn a_member_that_dies_in_an_ordinary_fetch_during_a_rolling_restart_loses_its_jobs() {
+    on_three(31, move |three| async move {
+        let mut member = busy_member(&three).await;
+        let first = three.leader(TOPIC).await;
+        stay_in_group(&three, &member, 7).await;
+        restart(&three, first).await;
+        let second = others(first)[0];
+        member.client = three.client(second).await;
+        stay_in_group(&three, &member, 5).await;
+        drop(member);
+        restart(&three, second).await;
+        three.backend.sleep(25 * SECOND).await;
+        assert!(has_free_job(&three, first).await);
+    });
+}
+
+#[test]
+fn a_member_that_has_died_just_before_its_leader_loses_the_jobs_of_its_long_fetch() {
+    on_three(31, move |three| async move {
+        let member = busy_member(&three).await;
+        let first = three.leader(TOPIC).await;
+        stay_in_group(&three, &member, 13).await;
+        drop(member);
+        three.backend.sleep(SECOND).await;
+        three.kill(first);
+        three.backend.sleep(15 * SECOND).await;
+        assert!(has_free_job(&three, others(first)[0]).await);
+    });
+}
+
+#[test]
+fn the_jobs_of_a_connected_member_are_released_only_on_request_and_if_it_has_left() {
+    on_three(31, move |three| async move {
+        let member = busy_member(&three).await;
+        stay_in_group(&three, &member, 13).await;
+        assert_eq!(release(&three, 1, true).await, 0);
+        member.heartbeat(-1).await;
+        three.backend.sleep(3 * SECOND).await;
+        assert_eq!((release(&three, 1, false).await, release(&three, 1, true).await), (0, 16));
+    });
+}
+
+#[test]
 fn a_member_that_dies_after_a_change_of_the_leader_loses_the_jobs_of_its_long_fetch() {
     for seconds in [6, 12] {
         on_three(31, move |three| async move {
             let mut member = busy_member(&three).await;
-            stay_in_group(&three, &member, 7).await;
+            stay_in_group(&three, &member, 13).await;
             let first = three.leader(TOPIC).await;
             let survivor = others(first)[0];
             three.kill(first);
@@ -116,7 +159,7 @@ fn a_member_that_leaves_after_a_change_of_the_leader_keeps_its_jobs_unless_it_di
             member.heartbeat(-1).await;
             three.backend.sleep(seconds * SECOND).await;
             assert!(reports(&three, survivor, "departed_workers").await);
-            assert_eq!(release(&three, survivor).await, 0);
+            assert_eq!(release(&three, survivor, false).await, 0);
             drop(member);
             three.backend.sleep(20 * SECOND).await;
             assert_eq!(has_free_job(&three, survivor).await, !keeps_jobs);

@@ -49,7 +49,7 @@ async fn seconds_until_free(nodes: &Secured, fixture: &Fixture, first: i64) -> u
 
 #[test]
 fn a_kafka_worker_whose_user_is_deleted_has_one_lock_time_or_the_time_for_its_long_fetch() {
-    for (age, expected) in [(1, 19..30), (8, 310..340)] {
+    for (age, expected) in [(1, 19..30), (23, 310..340)] {
         on_node(2, move |nodes| async move {
             let fixture = queue(&nodes).await;
             let _member = busy_member(&nodes, &fixture, age).await;
@@ -62,7 +62,7 @@ fn a_kafka_worker_whose_user_is_deleted_has_one_lock_time_or_the_time_for_its_lo
 
 #[test]
 fn a_kafka_worker_whose_rights_are_revoked_has_one_lock_time_or_the_time_for_its_long_fetch() {
-    for (age, commits, expected) in [(1, true, 19..30), (8, true, 310..340), (8, false, 310..340)] {
+    for (age, commits, expected) in [(1, true, 19..30), (23, true, 310..340), (23, false, 310..340)] {
         on_node(2, move |nodes| async move {
             let fixture = queue(&nodes).await;
             let mut member = busy_member(&nodes, &fixture, age).await;

@@ -119,9 +119,10 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
             let request = node::DescribeDeliveryRequest { raft_group: queue, offset: Offset(0) };
             needs(R::DescribeDelivery(request), &worker)
         }
-        K::ReleaseJobs => {
-            needs(R::ReleaseJobs(node::ReleaseJobsRequest { raft_group: queue }), &[(Delete, Topic, "q")])
-        }
+        K::ReleaseJobs => needs(
+            R::ReleaseJobs(node::ReleaseJobsRequest { raft_group: queue, with_departed: true }),
+            &[(Delete, Topic, "q")],
+        ),
         K::PreviewRetention => {
             let request = node::PreviewRetentionRequest { raft_groups: vec![group], retention_bytes: 1 };
             on_topic(R::PreviewRetention(request), Describe)
