@@ -112,16 +112,9 @@ fn treatment(key: &str, value: &str) -> Option<&'static str> {
 pub(super) fn adopted(local: &TopicSettings, source: &TopicSettings) -> Result<(TopicSettings, Vec<String>)> {
     let mut settings = while_mirrored(source)?;
     let mut conflicts = Vec::new();
-    let limits =
-        |of: &TopicSettings| [of.retention_ms(), of.retention_bytes()].map(|limit| limit.unwrap_or(u64::MAX));
-    let is_longer = |key: &str| {
-        let at = ["retention.ms", "retention.bytes"].iter().position(|limit| *limit == key);
-        // In a queue, these are a time to live and a bound.
-        !source.is_queue() && at.is_some_and(|at| limits(local)[at] > limits(source)[at])
-    };
     for (key, own) in local.pairs() {
         match source.pairs().find(|(other, theirs)| *other == key && *theirs != own) {
-            Some((_, theirs)) if is_longer(key) => {
+            Some((_, theirs)) if keeps_longer(key, local, source) => {
                 settings.unset(key)?;
                 conflicts.push(format!("{key}={theirs}: the existing topic keeps its own {own}"));
             }
@@ -135,6 +128,15 @@ pub(super) fn adopted(local: &TopicSettings, source: &TopicSettings) -> Result<(
         settings.set("queue", "false")?;
     }
     Ok((settings, conflicts))
+}
+
+/// Whether `key` is a retention limit that is higher here than at the source.
+pub(super) fn keeps_longer(key: &str, local: &TopicSettings, source: &TopicSettings) -> bool {
+    let limits =
+        |of: &TopicSettings| [of.retention_ms(), of.retention_bytes()].map(|limit| limit.unwrap_or(u64::MAX));
+    let at = ["retention.ms", "retention.bytes"].iter().position(|limit| *limit == key);
+    // In a queue, these are a time to live and a bound.
+    !source.is_queue() && at.is_some_and(|at| limits(local)[at] > limits(source)[at])
 }
 
 /// The settings of a topic while it is mirrored. A queue's `retention.bytes` rejects producers, and must not

@@ -27,8 +27,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 const STEP_TIME: Duration = Duration::from_secs(1);
-/// A copy that keeps up with its source gets this long to reach the end that the source had.
-const CATCH_UP_TIME: Duration = Duration::from_secs(3);
+/// A copy that keeps up with its source gets this long to reach the end that the source had. That covers a change
+/// of the leader on either side.
+const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The comparisons that can be between two steps at the same time.
@@ -200,6 +201,7 @@ async fn compare_partition<B: IoBackend>(
         };
         result.records += compared.records;
         result.skipped += compared.skipped;
+        result.differences.extend(compared.deletion.map(named));
         // Only the first record that differs is reported.
         if let Some(difference) = compared.difference {
             result.differences.push(named(difference));

@@ -115,6 +115,8 @@ impl Selection {
             report.filter(|report| offset > report.end && report.source_end == Some(report.end))
             && outcome.status.notes.is_empty()
             && round.is_complete
+            // The report of a busy partition is older than the offset.
+            && report.quiet_ms >= 1000
         {
             outcome.note(format!(
                 "its offset {offset} in {}/{} is beyond the end that the source has reported, so it is {} here",

@@ -78,7 +78,9 @@ pub(super) struct Compared {
     pub(super) records: u64,
     /// The records that retention, compaction or a queue has removed on one side.
     pub(super) skipped: u64,
-    /// The first difference.
+    /// The records before one side's log start offset, if no retention explains them. The comparison continues there.
+    pub(super) deletion: Option<String>,
+    /// The first other difference.
     pub(super) difference: Option<String>,
 }
 
@@ -223,13 +225,17 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
             let is_deleted = offset < other.log_start;
             let has_expired = is_deleted && retention.explains(record.timestamp, now);
             if !has_expired && !is_compacted {
-                compared.difference = Some(match is_deleted {
-                    true => format!(
-                        "the records from offset {offset} to before {} are deleted {place}, and no retention explains that",
+                if is_deleted {
+                    compared.next = other.log_start;
+                    compared.deletion = Some(format!(
+                        "the records from offset {offset} to before {} are deleted {place}, and no retention explains \
+                         that; if an earlier, shorter one does, delete them on the other side too",
                         other.log_start
-                    ),
-                    false => format!("the record at offset {offset} is missing or aborted {place}"),
-                });
+                    ));
+                } else {
+                    compared.difference =
+                        Some(format!("the record at offset {offset} is missing or aborted {place}"));
+                }
                 break;
             }
             compared.skipped += 1;

@@ -8,7 +8,7 @@ use crate::Context;
 use crate::api::GroupState;
 use crate::manager::client::{SourceClient, SourceView};
 use crate::manager::offsets::Depth;
-use crate::manager::settings::{translate, while_mirrored};
+use crate::manager::settings::{keeps_longer, translate, while_mirrored};
 use crate::manager::{Manager, replicas, security, status};
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
@@ -90,7 +90,12 @@ async fn compare_settings<B: IoBackend>(
             let effective = own.effective(context.shard.limits());
             let here =
                 effective.iter().find(|setting| setting.key == key).map_or("unset", |setting| &setting.value);
-            if here != value {
+            if keeps_longer(key, &own, &theirs) {
+                uncopied.add(
+                    names[at],
+                    format!("{key} is {here} here and {value} at the source, because a copy may keep more"),
+                );
+            } else if here != value {
                 differences.push(format!("{}: {key} is {here} here, and {value} at the source", names[at]));
             }
         }

@@ -51,7 +51,7 @@ impl Uncopied {
         }
     }
 
-    fn add(&mut self, topic: &str, finding: String) {
+    pub(super) fn add(&mut self, topic: &str, finding: String) {
         if let Some((_, more)) = self.0.get_mut(&finding) {
             *more += 1;
         } else if self.0.len() < FINDINGS_MAX {

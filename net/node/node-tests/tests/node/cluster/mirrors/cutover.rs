@@ -214,7 +214,7 @@ fn a_prepared_topic_keeps_a_longer_retention_and_the_plan_names_each_conflict() 
                 && differences.contains("replaces the existing topic's 123456789")
         );
         sites.create().await;
-        assert_eq!(sites.verify().await.1, ["t: retention.ms is -1 here, and 86400000 at the source"]);
+        assert_eq!(sites.verify().await.1, [""; 0]);
     });
 }
 

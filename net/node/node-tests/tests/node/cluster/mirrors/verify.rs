@@ -88,6 +88,7 @@ fn records_that_either_side_has_deleted_before_their_time_are_a_difference() {
                 true => sites.trim(2).await,
                 false => sites.log(0).start = 2,
             }
+            assert_eq!(sites.verify().await.0, 2, "the other records are compared too");
             let place = if is_here { "here" } else { "at the source" };
             let differences = sites.differences().await;
             assert!(
@@ -130,13 +131,16 @@ fn a_size_limit_explains_deleted_records_only_in_a_partition_that_has_reached_it
 #[test]
 fn verify_names_the_replicas_and_settings_that_differ_but_are_not_copied() {
     with_kafka(|sites| async move {
+        sites.kafka.borrow_mut().settings.insert("retention.ms", A_CENTURY_MS);
         sites.create().await;
         let equal = sites.not_compared().await;
         assert!(!equal.contains("replica") && !equal.contains("setting"), "{equal}");
         sites.kafka.borrow_mut().settings.insert("min.insync.replicas", "3");
         sites.kafka.borrow_mut().replicas = 5;
         sites.alter("durability", "replicated-memory").await.unwrap();
+        sites.alter("retention.ms", "-1").await.unwrap();
         let lines = sites.not_compared().await;
+        assert!(lines.contains("retention.ms is -1 here"), "{lines}");
         for expected in ["min.insync.replicas=3", "durability=replicated-memory", "5 replicas at the source"]
         {
             assert!(lines.contains(expected), "{expected}: {lines}");
