@@ -37,7 +37,7 @@ pub use requests::{
     ListGroups, MemberDescription, SyncGroup, SyncResponse, TopicOffsets,
 };
 pub use share_group::{
-    AlterShareGroup, DescribeShareGroups, HeartbeatOutage, ListLiveShareMembers, SHARE, SHARE_SETTINGS,
-    ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMemberState,
-    ShareMemberStatus, ShareMembers, ShareSetting,
+    AlterShareGroup, Departure, DescribeShareGroups, HeartbeatOutage, ListLiveShareMembers, SHARE,
+    SHARE_SETTINGS, ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness,
+    ShareMemberState, ShareMemberStatus, ShareMembers, ShareSetting,
 };

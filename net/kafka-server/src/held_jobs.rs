@@ -75,7 +75,7 @@ impl HeldJobs {
             group: self.group.clone(),
             member: self.member.clone(),
             needs_ms: self.sent_at.plus(self.time_max).since(now).as_millis() as u64,
-            is_connected: false,
+            departure: None,
         }
     }
 

@@ -162,10 +162,12 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     async fn on_reader_stopped(self: &Rc<Self>) {
         self.pending_read.take();
-        self.context.departed_member.forget();
+        let is_expelled = self.context.access.check_session().is_err();
+        let is_by_client = !is_expelled && !self.context.router().is_closed();
+        self.context.departed_member.on_disconnect(is_by_client, self.backend().now());
         let idle_for = self.backend().now().since(self.transport.last_active());
         let sessions = self.sessions.share.take();
-        for (id, _) in sessions.held_jobs().filter(|_| self.context.access.check_session().is_err()) {
+        for (id, _) in sessions.held_jobs().filter(|_| is_expelled) {
             self.context.server.lock_keeper.record(id, HeldJobs::record_expulsion);
         }
         for session in sessions.into_all() {

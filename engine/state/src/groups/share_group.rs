@@ -58,8 +58,17 @@ pub struct ShareMemberLiveness {
     pub member: String,
     /// For how many more milliseconds the member may need its locks on that node.
     pub needs_ms: u64,
-    /// The member has left, and that node still has the connection of its heartbeats. This counts as one.
-    pub is_connected: bool,
+    /// What that node has seen of the connection over which the member has left.
+    pub departure: Option<Departure>,
+}
+
+/// The fate of the connection over which a member has left its group.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    /// It is open, which counts as a heartbeat.
+    Connected,
+    /// The client has closed it right after leaving, as it does when it exits.
+    Exited,
 }
 
 /// What the coordinator knows of a member.
@@ -92,7 +101,7 @@ pub enum ShareMemberState {
     /// It has not joined this coordinator, has timed out, or has left long ago.
     #[default]
     Unknown,
-    /// It has left within the last minute.
+    /// It has left within the last minute. In a list of members, it has just exited.
     Left,
     /// It has left, but the connection of its heartbeats is open.
     LeftButConnected,

@@ -5,7 +5,7 @@
 //! long as the worker's heartbeats reach the coordinator.
 
 use crate::ShardService;
-use flumen_engine::groups::{HeartbeatOutage, ListLiveShareMembers, ShareMemberStatus};
+use flumen_engine::groups::{HeartbeatOutage, ListLiveShareMembers, ShareMemberState, ShareMemberStatus};
 use flumen_engine::shares::{Contact, Liveness, Member};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -18,9 +18,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The longest wait for the coordinator in one round.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(1);
-/// A member that disappears this soon after its last heartbeat has exited. That covers a leave and the reports of
-/// its connection. A later one may have closed an idle connection, and does not replace it before its next poll.
-const EXITS_WITHIN: Duration = Duration::from_secs(15);
+/// A member whose heartbeats have just ended counts as exited for this long after the last.
+const EXITED_FOR: Duration = Duration::from_secs(15);
 /// A heartbeat this long after a node's failure shows that the worker has not been cut off by it.
 const OUTAGE_SETTLES_WITHIN: Duration = Duration::from_secs(2);
 
@@ -43,8 +42,11 @@ impl LiveMembers {
         };
         self.heartbeats.extend(in_group.map(|(member, status)| (*member, sent_at(status))));
         let since_outage = outage.began_ms_ago.map(Duration::from_millis);
-        let age_max = since_outage.map_or(EXITS_WITHIN, |since| since.saturating_sub(OUTAGE_SETTLES_WITHIN));
-        self.heartbeats.retain(|_, at| now.since(*at) < age_max);
+        let age_max = since_outage.map_or(EXITED_FOR, |since| since.saturating_sub(OUTAGE_SETTLES_WITHIN));
+        // One that has left sends none, and its node reports its exit.
+        let has_left =
+            |member: &Member| self.members.get(member).is_some_and(|status| !status.state.is_in_group());
+        self.heartbeats.retain(|member, at| now.since(*at) < age_max && !has_left(member));
     }
 
     fn liveness(&self, member: Member, partition: RaftGroupId) -> Liveness {
@@ -56,6 +58,7 @@ impl LiveMembers {
             will_return: !status.is_some_and(|status| status.state.lacks(partition)),
             contact: match status {
                 Some(status) if status.state.is_in_group() => Contact::InGroup,
+                Some(status) if status.state == ShareMemberState::Left => Contact::Exited,
                 Some(_) => Contact::Departed,
                 None if self.heartbeats.contains_key(&member) => Contact::Exited,
                 None => Contact::Unreachable,

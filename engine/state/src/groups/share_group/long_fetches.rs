@@ -1,6 +1,7 @@
 //! The coordinator's notes on members of ordered queues that may be running a long fetch. The nodes that keep a
 //! member's locks request them every second and remember them, so a note is short-lived.
 
+use super::Departure;
 use crate::shares::Member;
 use flumen_model::Mono;
 use std::collections::BTreeMap;
@@ -19,12 +20,14 @@ pub(super) struct Note {
     expires_at: Mono,
 }
 
+/// The last report on each member of a group that has left, and until when it holds.
+type Departures = BTreeMap<Box<str>, (Departure, Mono)>;
+
 #[derive(Debug, Default)]
 pub(super) struct LongFetches {
     /// Member ids are unique across groups.
     notes: BTreeMap<Member, Note>,
-    /// Until when the members that have left but are connected count as alive, by group and id.
-    connected: BTreeMap<Box<str>, BTreeMap<Box<str>, Mono>>,
+    departed: BTreeMap<Box<str>, Departures>,
 }
 
 impl LongFetches {
@@ -47,20 +50,19 @@ impl LongFetches {
         *note
     }
 
-    pub(super) fn record_connected(&mut self, group: &str, id: &str, alive_until: Mono, now: Mono) {
+    pub(super) fn record_departure(&mut self, group: &str, id: &str, report: (Departure, Mono), now: Mono) {
         // A new coordinator has not seen it leave.
         self.record_leave(id, now);
-        self.connected.entry(group.into()).or_default().insert(id.into(), alive_until);
+        self.departed.entry(group.into()).or_default().insert(id.into(), report);
     }
 
-    /// The members of a group that have left but are connected, with the time until which each counts as alive.
-    pub(super) fn connected(&self, group: &str) -> Option<&BTreeMap<Box<str>, Mono>> {
-        self.connected.get(group)
+    pub(super) fn departed(&self, group: &str) -> Option<&Departures> {
+        self.departed.get(group)
     }
 
     pub(super) fn sweep(&mut self, now: Mono) {
-        self.connected.retain(|_, members| {
-            members.retain(|_, alive_until| *alive_until > now);
+        self.departed.retain(|_, members| {
+            members.retain(|_, (_, until)| *until > now);
             !members.is_empty()
         });
         self.notes.retain(|_, note| note.expires_at > now);

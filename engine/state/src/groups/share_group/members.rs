@@ -2,7 +2,9 @@
 //! durable: a new coordinator starts empty, and members rejoin after their next heartbeat.
 
 use super::long_fetches::LongFetches;
-use super::{ShareGroup, ShareHeartbeat, ShareMemberLiveness, ShareMemberState, ShareMemberStatus};
+use super::{
+    Departure, ShareGroup, ShareHeartbeat, ShareMemberLiveness, ShareMemberState, ShareMemberStatus,
+};
 use crate::groups::classic_group::unknown_member;
 use crate::groups::coordinator::in_group;
 use crate::groups::events::{GroupEvent, MembershipChanges, ShareMembership};
@@ -84,9 +86,12 @@ impl Member {
     }
 }
 
-fn connected_status(alive_until: Mono, now: Mono) -> ShareMemberStatus {
-    let alive_ms = alive_until.since(now).as_millis() as u64;
-    ShareMemberStatus { alive_ms, state: ShareMemberState::LeftButConnected, ..Default::default() }
+fn departed_status(&(departure, until): &(Departure, Mono), now: Mono) -> ShareMemberStatus {
+    let (state, alive_ms) = match departure {
+        Departure::Connected => (ShareMemberState::LeftButConnected, until.since(now).as_millis() as u64),
+        Departure::Exited => (ShareMemberState::Left, 0),
+    };
+    ShareMemberStatus { alive_ms, state, ..Default::default() }
 }
 
 #[derive(Debug, Default)]
@@ -320,14 +325,15 @@ impl ShareMembers {
         let group = self.groups.get(request.group.as_str());
         let member = group.and_then(|group| group.members.get(request.member.as_str()));
         // A report can arrive after the member has rejoined.
-        if request.is_connected && member.is_none() {
-            self.long_fetches.record_connected(&request.group, &request.member, now.plus(ALIVE_MIN), now);
+        if let Some(departure) = request.departure.filter(|_| member.is_none()) {
+            let report = (departure, now.plus(ALIVE_MIN));
+            self.long_fetches.record_departure(&request.group, &request.member, report, now);
         }
         let note = self.long_fetches.record_need(&request.member, until, now);
-        let connected = self.long_fetches.connected(&request.group).and_then(|all| all.get(&*request.member));
+        let departed = self.long_fetches.departed(&request.group).and_then(|all| all.get(&*request.member));
         let status = match member {
             Some(member) => member.status(topics.topic(&request.group).map(AsRef::as_ref), now),
-            None if let Some(alive_until) = connected => connected_status(*alive_until, now),
+            None if let Some(report) = departed => departed_status(report, now),
             None if note.has_left => {
                 ShareMemberStatus { state: ShareMemberState::Left, ..Default::default() }
             }
@@ -336,7 +342,7 @@ impl ShareMembers {
         ShareMemberStatus { needs_ms: note.needs_until.since(now).as_millis() as u64, ..status }
     }
 
-    /// The ids of a group's members that count as alive, each with its status.
+    /// The ids of a group's members that count as alive or have just exited, each with its status.
     pub fn list_live(
         &self,
         group: &str,
@@ -347,9 +353,9 @@ impl ShareMembers {
         let members = self.groups.get(group).into_iter().flat_map(|group| &group.members);
         let live = members.filter(|(_, member)| member.alive_until > now);
         let live = live.map(|(id, member)| (id.to_string(), member.status(queue, now)));
-        let connected = self.long_fetches.connected(group).into_iter().flatten();
+        let departed = self.long_fetches.departed(group).into_iter().flatten();
         // One that has just rejoined is listed twice, and the later entry counts.
-        connected.map(|(id, until)| (id.to_string(), connected_status(*until, now))).chain(live).collect()
+        departed.map(|(id, report)| (id.to_string(), departed_status(report, now))).chain(live).collect()
     }
 
     /// Whether a group has members.

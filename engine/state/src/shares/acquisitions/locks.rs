@@ -382,6 +382,10 @@ impl Acquisitions {
                     (true, false) => *until = since.plus(*lock),
                     _ => {}
                 }
+                // A contact can run out before the next check finds it lost.
+                if !reserved.is_zero() && !is_in_use {
+                    alive_for = alive_for.max(Duration::from_secs(1));
+                }
                 reservation.contact =
                     if is_in_use || contact == Contact::Departed { contact } else { Contact::InGroup };
                 self.recent_risks.record_contact(reservation.contact, now);

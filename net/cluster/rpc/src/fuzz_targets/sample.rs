@@ -32,12 +32,13 @@ use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, AnyGroupRequest, AnyGroupResponse, AuthenticatedHeartbeat,
     ClearOffsets, CommitOffsets, CommittedOffset, ConsumerDescription, ConsumerGroupDescription,
-    ConsumerHeartbeat, ConsumerSettings, ConsumerStatus, DeleteGroups, DeleteOffsets, DescribeConsumerGroups,
-    DescribeGroups, DescribeShareGroups, FetchOffsets, GroupDescription, GroupListing, GroupStatus,
-    Heartbeat, HeartbeatOutage, HeartbeatResponse, JoinGroup, JoinResponse, Joined, JoinedMember, LeaveGroup,
-    LeavingMember, ListConsumerGroups, ListGroupSettings, ListGroups, ListLiveShareMembers,
-    MemberDescription, Protocol, ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat,
-    ShareMemberLiveness, ShareMemberState, ShareMemberStatus, SyncGroup, SyncResponse, TopicOffsets,
+    ConsumerHeartbeat, ConsumerSettings, ConsumerStatus, DeleteGroups, DeleteOffsets, Departure,
+    DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets, GroupDescription,
+    GroupListing, GroupStatus, Heartbeat, HeartbeatOutage, HeartbeatResponse, JoinGroup, JoinResponse,
+    Joined, JoinedMember, LeaveGroup, LeavingMember, ListConsumerGroups, ListGroupSettings, ListGroups,
+    ListLiveShareMembers, MemberDescription, Protocol, ShareChange, ShareGroup, ShareGroupDescription,
+    ShareHeartbeat, ShareMemberLiveness, ShareMemberState, ShareMemberStatus, SyncGroup, SyncResponse,
+    TopicOffsets,
 };
 use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
@@ -261,7 +262,7 @@ structs! {
     ResetShared { share starts }
     ShareHeartbeat { group member epoch client_id client_host topics }
     DescribeShareGroups { groups }
-    ShareMemberLiveness { group member needs_ms is_connected }
+    ShareMemberLiveness { group member needs_ms departure }
     ShareMemberStatus { alive_ms silent_ms needs_ms state }
     ListLiveShareMembers { group }
     HeartbeatOutage { rejoin_ms began_ms_ago }
@@ -298,6 +299,7 @@ one_of! {
         AcknowledgeType::Accept, AcknowledgeType::Release(Sample::draw(rng)), AcknowledgeType::Reject,
         AcknowledgeType::Renew, AcknowledgeType::Return,;
     Start: rng => Start::Latest, Start::Earliest, Start::Ago(Sample::draw(rng)),;
+    Departure: rng => Departure::Connected, Departure::Exited,;
     Contact: rng => Contact::InGroup, Contact::Departed, Contact::Unreachable, Contact::Exited,;
     ShareMemberState: rng =>
         ShareMemberState::Unknown, ShareMemberState::Left, ShareMemberState::LeftButConnected,

@@ -29,7 +29,8 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
         warnings.extend(list("awaiting_deleted").next().map(|partition| {
             format!(
                 "{queue}/{partition} delivers no job while a purged one is still running, because its new \
-                 leader cannot read that job's key; wait until the job or its lock ends, or stop its worker"
+                 leader cannot read that job's key; wait until the job or its lock ends, or stop its worker. If \
+                 that has exited, see `flumen queue release --help`"
             )
         }));
         warnings.extend(list("expiring_locks").next().map(|partition| {

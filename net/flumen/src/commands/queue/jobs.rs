@@ -132,7 +132,7 @@ pub(super) fn cancel(args: &CancelArgs, client: &mut NodeClient, output: OutputF
                 Code::Busy,
                 format!(
                     "failed to cancel {jobs}; stop the worker, or retry when this attempt or its lock has \
-                     ended"
+                     ended. If the worker has exited, see `flumen queue release --help`"
                 ),
             ))
         }

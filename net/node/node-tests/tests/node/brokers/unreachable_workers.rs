@@ -72,6 +72,27 @@ fn a_member_that_has_left_keeps_its_jobs_through_a_rolling_restart() {
 }
 
 #[test]
+fn a_member_that_has_left_under_a_new_leader_keeps_its_jobs_whenever_its_node_restarts() {
+    for (node, fifths) in (1..=3).flat_map(|node| (0..5).map(move |fifths| (node, fifths))) {
+        on_three(31, move |three| async move {
+            let mut member = busy_member(&three).await;
+            restart(&three, three.leader(TOPIC).await).await;
+            three.backend.sleep(2 * SECOND).await;
+            member.client = three.client(node).await;
+            stay_in_group(&three, &member, 15).await;
+            three.backend.sleep(SECOND / 5 * fifths).await;
+            member.heartbeat(-1).await;
+            three.backend.sleep(10 * SECOND).await;
+            restart(&three, node).await;
+            three.backend.sleep(5 * SECOND).await;
+            restart(&three, others(node)[0]).await;
+            three.backend.sleep(30 * SECOND).await;
+            assert!(!has_free_job(&three, node).await, "node {node}, {fifths}");
+        });
+    }
+}
+
+#[test]
 fn a_member_whose_fetch_becomes_long_under_a_new_leader_keeps_its_jobs_through_the_next_restart() {
     for choice in 0..2 {
         on_three(31, move |three| async move {
@@ -103,6 +124,28 @@ fn a_member_that_dies_in_an_ordinary_fetch_during_a_rolling_restart_loses_its_jo
         three.backend.sleep(25 * SECOND).await;
         assert!(has_free_job(&three, first).await);
     });
+}
+
+#[test]
+fn a_member_that_closes_its_client_during_a_rolling_restart_loses_the_jobs_of_its_long_fetch() {
+    for choice in 0..2 {
+        on_three(31, move |three| async move {
+            let mut member = busy_member(&three).await;
+            let first = three.leader(TOPIC).await;
+            stay_in_group(&three, &member, 13).await;
+            restart(&three, first).await;
+            let second = others(first)[choice];
+            three.backend.sleep(3 * SECOND).await;
+            member.client = three.client(first).await;
+            stay_in_group(&three, &member, 3).await;
+            member.heartbeat(-1).await;
+            three.backend.sleep(SECOND).await;
+            drop(member);
+            restart(&three, second).await;
+            three.backend.sleep(25 * SECOND).await;
+            assert!(has_free_job(&three, first).await, "node {second}");
+        });
+    }
 }
 
 #[test]
