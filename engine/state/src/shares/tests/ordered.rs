@@ -88,11 +88,12 @@ fn a_job_that_was_not_sent_is_ready_again_unless_an_earlier_leader_has_sent_it()
 }
 
 fn alive_for(seconds: u64, will_return: bool) -> crate::shares::Liveness {
+    use crate::shares::Contact;
     crate::shares::Liveness {
         alive_for: Duration::from_secs(seconds),
         silent_for: Duration::ZERO,
         will_return,
-        contact: crate::shares::Contact::InGroup,
+        contact: if seconds == 0 { Contact::Unreachable } else { Contact::InGroup },
     }
 }
 

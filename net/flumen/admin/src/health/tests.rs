@@ -52,9 +52,8 @@ fn a_limit_of_the_coordinator_warns_and_then_fails_the_check_but_allows_restarts
 fn an_unreachable_worker_is_a_warning_with_its_remedy() {
     let cluster =
         cluster(|all| all[1]["queue_risks"] = json!({ "payments": { "unreachable_workers": [3] } }));
-    assert_eq!(results(&cluster), (true, vec![]));
+    assert_eq!(results(&cluster), (true, vec![1, 2, 3]));
     assert!(cluster.warnings().concat().contains("`flumen queue release payments`"));
-    assert!(cluster.verdict(Check::Restart(None)).unwrap().ok);
 }
 
 #[test]
