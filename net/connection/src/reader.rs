@@ -63,7 +63,12 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
                             connection.backend().sleep(PAUSE).await;
                         }
                     }
-                    _ => return Ok(()),
+                    end => {
+                        transport
+                            .is_ended_by_client
+                            .set(matches!(end, Ok(Read::End)) && !transport.is_closed());
+                        return Ok(());
+                    }
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! The reports for a worker of an ordered queue that has left its group, but keeps the connection of its
 //! heartbeats. Its client has exceeded `max.poll.interval.ms`, and its application still runs a fetch. The reports
 //! replace its heartbeats, so that it keeps its locks after a broken connection or a change of the leader.
-//! If it disconnects at once, they say that it has exited.
+//! If it closes the connection at once, they say that it has exited.
 
 use crate::context::RequestContext;
 use flumen_engine::groups::{Departure, ShareHeartbeat, ShareMemberLiveness};
@@ -65,8 +65,9 @@ impl DepartedMember {
                         "a Kafka worker has left its group but is still connected, so it keeps any jobs that it holds"
                     );
                 }
+                let report = ShareMemberLiveness { departure: Some(departure), ..report.clone() };
                 // After a failure, the next report reaches the new coordinator.
-                let _ = router.call_coordinator(ShareMemberLiveness { departure: Some(departure), ..report.clone() }).await;
+                let _ = router.call_coordinator(report).await;
                 backend.sleep(INTERVAL).await;
             }
         }));

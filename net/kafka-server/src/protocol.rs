@@ -163,8 +163,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
     async fn on_reader_stopped(self: &Rc<Self>) {
         self.pending_read.take();
         let is_expelled = self.context.access.check_session().is_err();
-        let is_by_client = !is_expelled && !self.context.router().is_closed();
-        self.context.departed_member.on_disconnect(is_by_client, self.backend().now());
+        self.context.departed_member.on_disconnect(self.transport.is_ended_by_client(), self.backend().now());
         let idle_for = self.backend().now().since(self.transport.last_active());
         let sessions = self.sessions.share.take();
         for (id, _) in sessions.held_jobs().filter(|_| is_expelled) {

@@ -149,6 +149,22 @@ fn a_member_that_closes_its_client_during_a_rolling_restart_loses_the_jobs_of_it
 }
 
 #[test]
+fn a_reset_of_its_connection_just_after_a_member_has_left_is_no_exit() {
+    on_three(31, move |three| async move {
+        let (member, survivor) = member_of_a_killed_leader(&three).await;
+        stay_in_group(&three, &member, 20).await;
+        member.heartbeat(-1).await;
+        // A close with an unread response resets the connection.
+        let api_versions_v0 = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
+        member.client.send(api_versions_v0.to_vec()).await;
+        three.backend.sleep(2 * SECOND).await;
+        drop(member);
+        three.backend.sleep(20 * SECOND).await;
+        assert!(!has_free_job(&three, survivor).await);
+    });
+}
+
+#[test]
 fn a_member_that_has_died_just_before_its_leader_loses_the_jobs_of_its_long_fetch() {
     on_three(31, move |three| async move {
         let member = busy_member(&three).await;
