@@ -124,7 +124,7 @@ impl<B: IoBackend> SharePartitions<B> {
         let now = self.delivery_time();
         // After an error the partition has another leader, which inherits the locks in turn.
         let _ = partition.with_acquisitions(share, now, |acquisitions, _, _| {
-            acquisitions.extend_inherited_locks(liveness, now.mono)
+            acquisitions.extend_inherited_locks(liveness, now)
         });
     }
 }

@@ -1,9 +1,10 @@
 //! The replicated locks of an ordered queue. The leader commits a lock before it sends the job, so the next
 //! leader knows exactly which jobs may be running, and delivers all other keys at once.
 
-use super::reservations::{Contact, Reservation, long_fetch_after};
+use super::reservations::{Contact, Reservation, time_for_full_fetch};
 use super::worker_risks::WorkerRisks;
 use super::{AT_ONCE, Acquired, Acquisitions, HELD_MAX, Holder, Member, Slot, not_acquired};
+use crate::groups::Now;
 use crate::shares::{Ledger, OffsetRanges, RecordState};
 use flumen_model::{Mono, Offset, Result};
 use rangemap::{RangeMap, RangeSet};
@@ -14,9 +15,6 @@ use std::time::Duration;
 /// The longest time for which a Kafka worker's locks are extended if it may have dropped their jobs. The status
 /// warns of any longer extension. It is Kafka's default `max.poll.interval.ms`.
 pub const TIME_FOR_JOBS_MAX: Duration = Duration::from_secs(300);
-
-/// The jobs that a new leader assumes in a worker's fetch. It is Kafka's default `max.poll.records`.
-const JOBS_PER_FETCH: u32 = 500;
 
 /// How long the locks of an ordered queue outlast their worker's connection.
 pub const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
@@ -350,46 +348,31 @@ impl Acquisitions {
     }
 
     /// Extends the locks from an earlier leader by the time for which their members count as alive, or by their
-    /// reservation. Without one, this leader cannot know how many jobs a member holds in other partitions, so it
-    /// assumes a full fetch.
-    pub fn extend_inherited_locks(&mut self, liveness: impl Fn(Member) -> Liveness, now: Mono) {
+    /// reservation.
+    pub fn extend_inherited_locks(&mut self, liveness: impl Fn(Member) -> Liveness, now: Now) {
+        let Now { mono: now, wall } = now;
         self.inherited_checked_at = now;
         let mut extended = Vec::new();
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
             if let Slot::Acquired { holder, since, until, lock, busy_until, reservation, .. } = &mut slot
                 && self.inherited.contains(range.start)
             {
-                let Liveness { mut alive_for, silent_for, will_return, contact } = liveness(holder.member);
-                let for_jobs = if will_return { *lock * JOBS_PER_FETCH } else { Duration::ZERO };
+                let liveness = liveness(holder.member);
                 let start = (*since).max(*busy_until);
-                let latest = start.plus(for_jobs.max(TIME_FOR_JOBS_MAX)).min(since.plus(HELD_MAX));
-                let is_long = contact == Contact::Departed
-                    || contact == Contact::InGroup && now.since(start) > long_fetch_after(*lock) + silent_for;
-                let reserved = match reservation.time() {
-                    _ if contact == Contact::Exited => Duration::ZERO,
-                    Duration::ZERO if is_long => *lock * JOBS_PER_FETCH,
-                    known => known,
-                };
-                if reservation.update(reserved) {
+                // A renewal shows that the worker has polled since the earlier leaders.
+                let earlier = if start == *since { reservation.inherited_for(wall) } else { Duration::ZERO };
+                if reservation.update_inherited(&liveness, now.since(start).max(earlier), *lock, wall) {
                     self.changed_reservations.insert(range.clone());
                 }
-                let was_in_use = reservation.contact == Contact::Unreachable;
-                let is_in_use = contact == Contact::Unreachable
-                    && !reserved.is_zero()
-                    && (was_in_use || alive_for < DISCONNECT_GRACE);
-                match (was_in_use, is_in_use) {
-                    (false, true) => alive_for = reserved.max(alive_for),
-                    (true, false) => *until = since.plus(*lock),
-                    _ => {}
+                let was_in_use = reservation.is_in_use();
+                let by = reservation.grant(&liveness);
+                if was_in_use && !reservation.is_in_use() {
+                    *until = since.plus(*lock);
                 }
-                // A contact can run out before the next check finds it lost.
-                if !reserved.is_zero() && !is_in_use {
-                    alive_for = alive_for.max(Duration::from_secs(1));
-                }
-                reservation.contact =
-                    if is_in_use || contact == Contact::Departed { contact } else { Contact::InGroup };
+                let for_jobs = if liveness.will_return { time_for_full_fetch(*lock) } else { Duration::ZERO };
+                let latest = start.plus(for_jobs.max(TIME_FOR_JOBS_MAX)).min(since.plus(HELD_MAX));
                 self.recent_risks.record_contact(reservation.contact, now);
-                self.recent_risks.extend(until, now.plus(alive_for).min(latest), (start, *lock), now);
+                self.recent_risks.extend(until, now.plus(by).min(latest), (start, *lock), now);
                 extended.push((range.clone(), slot));
             }
         }
