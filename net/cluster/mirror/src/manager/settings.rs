@@ -127,6 +127,13 @@ pub(super) fn adopted(local: &TopicSettings, source: &TopicSettings) -> Result<(
     if local.is_queue() {
         settings.set("queue", "false")?;
     }
+    if local.is_queue() && !source.is_queue() {
+        conflicts.push(
+            "queue=false: the existing queue becomes a plain topic; to keep a queue, set queue=true after the \
+             promotion"
+                .to_owned(),
+        );
+    }
     Ok((settings, conflicts))
 }
 
@@ -173,6 +180,13 @@ mod tests {
             ("retention.ms", "1000"),
         ]);
         assert_eq!(while_mirrored(&source.unwrap()).unwrap().retention_ms(), None);
+    }
+
+    #[test]
+    fn an_existing_queue_conflicts_with_a_plain_topic_at_the_source() {
+        let queue = TopicSettings::default().altered([("queue", "true")]).unwrap();
+        assert!(adopted(&queue, &TopicSettings::default()).unwrap().1.concat().starts_with("queue=false"));
+        assert_eq!(adopted(&queue, &queue).unwrap().1, [""; 0]);
     }
 
     #[test]
