@@ -83,7 +83,7 @@ struct Manager<B: IoBackend> {
     security: SecuritySync,
     late_writes: LateWrites,
     trend: LagTrend,
-    suspended_keys: verify::SuspendedKeys,
+    comparisons: verify::Comparisons,
     /// Rounds and operators' changes exclude each other.
     turn: Semaphore,
     /// Cancels a round, which may be waiting for a dead source.
@@ -222,7 +222,7 @@ impl<B: IoBackend> Managers<B> {
             security: SecuritySync::default(),
             late_writes: LateWrites::default(),
             trend: LagTrend::default(),
-            suspended_keys: verify::SuspendedKeys::default(),
+            comparisons: verify::Comparisons::default(),
             turn: Semaphore::new(1),
             interrupt: Notify::new(),
         });

@@ -98,8 +98,8 @@ impl SecuritySync {
         let mut notices = self.warnings();
         if let all @ [(_, first), ..] = &self.latest.borrow().different[..] {
             notices.push(format!(
-                "{} ACLs, users or quotas of this cluster are not the source's, such as {first}; {} lists \
-                 them",
+                "some ACLs, users or quotas of this cluster are not the source's, such as {first} ({} in all); \
+                 {} lists them",
                 all.len(),
                 advice::command("mirror adopt", &[&mirror.name], "")
             ));

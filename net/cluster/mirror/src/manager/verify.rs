@@ -21,7 +21,7 @@ use flumen_model::{Offset, Result};
 use keys::{Side, UnmatchedKeys};
 use records::PartitionPair;
 use retention::Retention;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
@@ -35,9 +35,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The comparisons that can be between two steps at the same time.
 const SUSPENDED_MAX: usize = 4;
 
+/// What the controller remembers between two steps.
+#[derive(Default)]
+pub(super) struct Comparisons {
+    suspended: SuspendedKeys,
+    /// A partition has not caught up in time since the latest comparison began.
+    has_found_lag: Cell<bool>,
+}
+
 /// The keys of the comparisons that have stopped within a compacted partition, until their next steps.
 #[derive(Default)]
-pub(super) struct SuspendedKeys(RefCell<VecDeque<(VerifyPosition, UnmatchedKeys)>>);
+struct SuspendedKeys(RefCell<VecDeque<(VerifyPosition, UnmatchedKeys)>>);
 
 impl SuspendedKeys {
     fn put(&self, position: VerifyPosition, keys: UnmatchedKeys) {
@@ -95,6 +103,7 @@ pub(super) async fn step<B: IoBackend>(
                 .to_owned(),
         );
     }
+    manager.comparisons.has_found_lag.update(|has_found| has_found && from.is_some());
     let from = from.unwrap_or_default();
     let source = client.metadata().await?;
     let deadline = context.now().plus(STEP_TIME);
@@ -128,7 +137,7 @@ pub(super) async fn step<B: IoBackend>(
         // A step always advances, even if it is late from its start.
         let must_stop = |offsets| context.now() >= deadline && (at > first || offsets != from.offsets);
         if let Err(error) =
-            compare_partition(&pair, &manager.suspended_keys, offsets, must_stop, &mut result).await
+            compare_partition(&pair, &manager.comparisons, offsets, must_stop, &mut result).await
         {
             let error = within(format_args!("failed to compare {}/{number}", topic.name), error);
             return Ok(Verification { failure: Some(error.message), ..Verification::default() });
@@ -158,7 +167,7 @@ fn fraction_done(position: &VerifyPosition) -> f64 {
 /// Compares a partition from [`VerifyPosition::offsets`] on. If it must stop early, it sets `result.next`.
 async fn compare_partition<B: IoBackend>(
     pair: &PartitionPair<'_, B>,
-    suspended: &SuspendedKeys,
+    Comparisons { suspended, has_found_lag }: &Comparisons,
     offsets: Option<[u64; 3]>,
     must_stop: impl Fn(Option<[u64; 3]>) -> bool,
     result: &mut Verification,
@@ -173,7 +182,8 @@ async fn compare_partition<B: IoBackend>(
     let [start, mut next, end] = match offsets {
         Some(offsets) => offsets,
         None => {
-            let Bounds { compared, difference, not_compared } = Box::pin(compare_bounds(pair)).await?;
+            let Bounds { compared, difference, not_compared } =
+                Box::pin(compare_bounds(pair, has_found_lag)).await?;
             result.differences.extend(difference.map(named));
             result.not_compared.extend(not_compared.into_iter().map(named));
             [compared.start.0, compared.start.0, compared.end.0]
@@ -230,7 +240,10 @@ struct Bounds {
     not_compared: Vec<String>,
 }
 
-async fn compare_bounds<B: IoBackend>(pair: &PartitionPair<'_, B>) -> Result<Bounds> {
+async fn compare_bounds<B: IoBackend>(
+    pair: &PartitionPair<'_, B>,
+    has_found_lag: &Cell<bool>,
+) -> Result<Bounds> {
     let context = pair.context;
     let mut local = pair.describe().await?;
     let source_start = pair.source_bound(Bound::Start).await?;
@@ -248,18 +261,30 @@ async fn compare_bounds<B: IoBackend>(pair: &PartitionPair<'_, B>) -> Result<Bou
     }
     let is_longer = local.end > end;
     let deadline = context.now().plus(CATCH_UP_TIME);
+    // A new leader or a new partition reports too high a lag at first. So the lag saves the wait only once the
+    // comparison has failed anyway.
     while local.end < stable
         && !local.is_stopped
-        && Duration::from_millis(local.lag_ms) < CATCH_UP_TIME
-        && context.now() < deadline
+        && !(has_found_lag.get() && Duration::from_millis(local.lag_ms) >= CATCH_UP_TIME)
     {
+        if context.now() >= deadline {
+            has_found_lag.set(true);
+            break;
+        }
         context.backend().sleep(POLL_INTERVAL).await;
         local = pair.describe().await?;
     }
-    let difference = (is_longer || local.end < stable).then(|| {
-        let source_end = if is_longer { end } else { stable };
-        format!("it ends at offset {} here, and at {source_end} at the source", local.end)
-    });
+    let ends =
+        |theirs: Offset| format!("it ends at offset {} here, and at {theirs} at the source", local.end);
+    let difference = match is_longer {
+        true => Some(ends(end)),
+        false => (local.end < stable).then(|| {
+            format!(
+                "{}; repeat the comparison once `flumen mirror status` shows a lag below 10 s",
+                ends(stable)
+            )
+        }),
+    };
     // The records that only one side still has are read too, unless a record of any age may be gone.
     let (earlier, later) = (source_start.min(local.log_start), source_start.max(local.log_start));
     let (side, place) =

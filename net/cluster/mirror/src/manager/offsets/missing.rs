@@ -42,7 +42,11 @@ pub(super) fn notices<B: IoBackend>(round: &Round<'_, B>) -> Vec<String> {
             .partitions
             .iter()
             .find_map(|one| Some((one.number, round.missing.get(&one.raft_group)?)))?;
-        Some(format!("{}/{number}: it starts at offset {end} here, and at {start} at the source", topic.name))
+        Some(format!(
+            "{}/{number}: it starts at offset {end} here, and at {start} at the source; `flumen mirror verify` shows whether \
+             retention explains that",
+            topic.name
+        ))
     };
     round.topics.values().filter_map(notice).collect()
 }

@@ -229,8 +229,9 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
                     compared.next = other.log_start;
                     compared.deletion = Some(format!(
                         "the records from offset {offset} to before {} are deleted {place}, and no retention explains \
-                         that; if an earlier, shorter one does, delete them on the other side too",
-                        other.log_start
+                         that; {}",
+                        other.log_start,
+                        remedy_for_deletion(side)
                     ));
                 } else {
                     compared.difference =
@@ -345,5 +346,16 @@ impl<'a, B: IoBackend> PartitionPair<'a, B> {
             true => Ok(None),
             false => Err(unavailable()),
         }
+    }
+}
+
+/// The advice for records that only the `remaining` side still has.
+fn remedy_for_deletion(remaining: Side) -> &'static str {
+    match remaining {
+        Side::Source => {
+            "to copy them again, delete the topic here, which discards any records that the source no longer has. If \
+             no application needs them, trim the source too, which deletes their last copy"
+        }
+        Side::Here => "if no application needs them, trim the topic here too, which deletes their last copy",
     }
 }

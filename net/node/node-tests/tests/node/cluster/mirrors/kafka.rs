@@ -141,6 +141,7 @@ pub struct Kafka {
     /// The requests that it has received, without fetches.
     pub requests: usize,
     pub offset_fetches: usize,
+    pub extra_fetch_ms: u64,
 }
 
 /// Adds a default element to a list.
@@ -283,7 +284,8 @@ async fn serve(backend: MemBackend, stream: MemStream, kafka: Rc<RefCell<Kafka>>
                 request = request.slice(1..);
             }
             kafka.borrow_mut().requests += usize::from(header.api != Api::Fetch);
-            backend.sleep(ms(if header.api == Api::Fetch { 50 } else { 1 })).await;
+            let delay_ms = if header.api == Api::Fetch { 50 + kafka.borrow().extra_fetch_ms } else { 1 };
+            backend.sleep(ms(delay_ms)).await;
             let response = kafka.borrow().respond(header, &mut request);
             kafka.borrow_mut().offset_fetches += usize::from(header.api == Api::OffsetFetch);
             let _ = stream.write(vec![response]).await;

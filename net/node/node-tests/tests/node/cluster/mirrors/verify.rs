@@ -95,6 +95,8 @@ fn records_that_either_side_has_deleted_before_their_time_are_a_difference() {
                 differences.contains(&format!("offset 0 to before 2 are deleted {place}")),
                 "{differences}"
             );
+            assert_eq!(differences.contains("to copy them again"), is_here, "{differences}");
+            assert!(differences.contains("deletes their last copy"), "{differences}");
             let warnings = sites.check_promotion().await.warnings.concat();
             assert_eq!(warnings.contains("it starts at offset"), is_here || retention == "-1", "{warnings}");
         });
