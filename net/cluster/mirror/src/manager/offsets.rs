@@ -12,6 +12,7 @@ mod queues;
 mod selection;
 mod settings;
 mod shares;
+mod unmatched;
 
 pub(super) use activity::QUIET_WITH_MEMBERS;
 pub(super) use outcome::Outcome;
@@ -138,6 +139,12 @@ impl OffsetSync {
         let mut listed = list_groups(&client, &mut outcome).await;
         // Queues come before the selection, because they need the redrive groups, which no pattern matches.
         Box::pin(self.queues.run(&round, &listed, &mut outcome)).await;
+        if round.is_exhaustive
+            && let Some(groups) = Box::pin(unmatched::find(&round, &listed)).await
+        {
+            outcome.remarks.push(groups.clone());
+            outcome.not_compared.push(groups);
+        }
         listed.iter_mut().for_each(|(_, groups)| groups.retain(|group| client.matches_group(&group.name)));
         self.copy_groups(&round, &listed, &mut outcome).await;
         outcome.groups.sort_by(|one, other| {

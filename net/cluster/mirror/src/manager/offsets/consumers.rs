@@ -51,10 +51,13 @@ pub(super) async fn copy<B: IoBackend>(
         only_here.into_iter().partition(|one| one.committed.leader_epoch == COPIED);
     let mut is_needed = false;
     let mut is_ahead = false;
+    let mut has_other_metadata = false;
     local_only::report_offsets(round, &group.name, committed_here, outcome)?;
     let is_new = |new: &Entry| match by_partition.get(&(new.topic, new.partition)) {
         Some(own) if round.is_local_commit(&view, own) => {
             is_ahead |= own.committed.offset > new.offset;
+            has_other_metadata |=
+                own.committed.offset == new.offset && *own.committed.metadata != *new.metadata;
             new.offset > own.committed.offset
         }
         Some(own) if (own.committed.offset, &*own.committed.metadata) == (new.offset, &*new.metadata) => {
@@ -70,6 +73,13 @@ pub(super) async fn copy<B: IoBackend>(
         outcome.set(GroupState::Local);
         outcome.note(
             "it has committed later offsets in this cluster than at the source, and keeps them".to_owned(),
+        );
+    } else if has_other_metadata {
+        outcome.set(GroupState::Local);
+        outcome.note(
+            "it has committed the source's offset with other metadata in this cluster, and keeps that; to copy \
+             the source's, delete the group here"
+                .to_owned(),
         );
     }
     if !offsets.is_empty() {

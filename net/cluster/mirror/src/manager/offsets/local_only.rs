@@ -31,7 +31,7 @@ impl LocalOnlyGroups {
             }
             // A group that has only ever consumed here is the standby's own.
             let own = found.iter().filter(|group| group.status.state == GroupState::Local);
-            outcome.own_groups.extend(own.flat_map(|group| {
+            outcome.not_compared.extend(own.flat_map(|group| {
                 group.status.notes.iter().map(|note| format!("{}: {note}", group.title()))
             }));
             found.retain(|group| group.status.state == GroupState::Deleted);

@@ -13,12 +13,14 @@ pub(in crate::manager) struct GroupOutcome {
     pub(super) unsettled: BTreeSet<String>,
     /// How its consumers would miss records after a promotion.
     pub(super) loss: Option<String>,
+    /// The note on an offset that is lower here, because the source's is beyond the end of its partition.
+    pub(super) capped: Option<String>,
 }
 
 impl GroupOutcome {
     pub(super) fn new(name: &str, kind: GroupKind) -> Self {
         let status = GroupStatus { name: format!("{name:.255}"), kind, ..GroupStatus::default() };
-        GroupOutcome { status, topics: BTreeSet::new(), unsettled: BTreeSet::new(), loss: None }
+        GroupOutcome { status, topics: BTreeSet::new(), unsettled: BTreeSet::new(), loss: None, capped: None }
     }
 
     /// The most serious state stays.
@@ -75,8 +77,9 @@ pub(in crate::manager) struct Outcome {
     pub(in crate::manager) warnings: Vec<String>,
     /// Notices that only a promotion shows.
     pub(super) remarks: Vec<String>,
-    /// A note on each matching group that has consumed only in this cluster, if the round has looked for them.
-    pub(in crate::manager) own_groups: Vec<String>,
+    /// Notes on the groups that have consumed only in this cluster or match no pattern, if the round has looked
+    /// for them.
+    pub(in crate::manager) not_compared: Vec<String>,
 }
 
 impl Outcome {
@@ -84,6 +87,10 @@ impl Outcome {
         if let (None, Err(error)) = (&self.failure, result) {
             self.failure = Some(format!("failed to copy the offsets of the groups: {}", error.message));
         }
+    }
+
+    pub(in crate::manager) fn has_failed(&self) -> bool {
+        self.failure.is_some() || self.groups.iter().any(|group| group.status.state == GroupState::Failed)
     }
 
     /// Whether waiting may change the offsets in a topic, or show that they are final.
@@ -108,11 +115,21 @@ impl Outcome {
         self.groups.iter().filter_map(|group| Some(format!("{}: {}", group.title(), group.loss.as_ref()?)))
     }
 
+    /// The groups with an offset that the copy cannot have.
+    pub(in crate::manager) fn capped(&self) -> impl Iterator<Item = String> {
+        self.groups.iter().filter_map(|group| Some(format!("{}: {}", group.title(), group.capped.as_ref()?)))
+    }
+
     /// What applications will notice after a promotion.
     pub(in crate::manager) fn notices(&self) -> Vec<String> {
         let groups = self.groups.iter().filter(|group| group.status.state != GroupState::Failed);
         let notes = groups
             .flat_map(|group| group.status.notes.iter().map(|note| format!("{}: {note}", group.title())));
-        self.losses().chain(self.warnings.clone()).chain(notes).chain(self.remarks.clone()).collect()
+        self.losses()
+            .chain(self.warnings.clone())
+            .chain(self.capped())
+            .chain(notes)
+            .chain(self.remarks.clone())
+            .collect()
     }
 }

@@ -113,12 +113,12 @@ impl Selection {
         }
         if let Some(report) =
             report.filter(|report| offset > report.end && report.source_end == Some(report.end))
-            && outcome.status.notes.is_empty()
+            && outcome.capped.is_none()
             && round.is_complete
             // The report of a busy partition is older than the offset.
             && report.quiet_ms >= 1000
         {
-            outcome.note(format!(
+            outcome.capped = Some(format!(
                 "its offset {offset} in {}/{} is beyond the end that the source has reported, so it is {} here",
                 topic.name, partition.number, report.end
             ));

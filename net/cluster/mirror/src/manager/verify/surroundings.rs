@@ -2,20 +2,25 @@
 
 use super::keys::Side;
 use super::retention::Retention;
-use super::retention_of;
 use super::uncopied::Uncopied;
+use super::{CATCH_UP_TIME, retention_of};
 use crate::Context;
 use crate::api::GroupState;
 use crate::manager::client::{SourceClient, SourceView};
-use crate::manager::offsets::Depth;
+use crate::manager::offsets::{Depth, Outcome};
 use crate::manager::settings::{keeps_longer, translate, while_mirrored};
 use crate::manager::{Manager, replicas, security, status};
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_kafka::source::{Bound, ResourceKind, SourceSettings};
 use flumen_model::Result;
+use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::security::AclFilter;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs a round, and returns what still differs in the topics, their settings and replicas, the groups and
 /// the rights. It also returns what it has not compared.
@@ -40,7 +45,7 @@ pub(super) async fn compare<B: IoBackend>(
     let (settings, uncopied) =
         compare_settings(&manager.context, &manager.client(), &source, &topics).await?;
     differences.extend(settings);
-    let offsets = manager.offsets.run(manager, &source, &topics, Depth::Complete).await?;
+    let offsets = copy_offsets(manager, &source, &topics).await?;
     differences.extend(offsets.failure.clone().into_iter().chain(offsets.losses()));
     for group in &offsets.groups {
         differences.extend(match group.status.state {
@@ -57,8 +62,25 @@ pub(super) async fn compare<B: IoBackend>(
     differences.extend(Box::pin(security::changed_acls(manager)).await?);
     let mut skipped = not_compared(manager)?;
     skipped.extend(status::shortened(uncopied.into_lines()));
-    skipped.extend(status::shortened(offsets.own_groups.clone()));
+    skipped.extend(status::shortened(offsets.not_compared.iter().cloned().chain(offsets.capped()).collect()));
     Ok((status::shortened(differences), skipped))
+}
+
+/// Repeats a failed round for a while, because a source's coordinators move whenever one of its brokers stops.
+async fn copy_offsets<B: IoBackend>(
+    manager: &Manager<B>,
+    source: &SourceView,
+    topics: &[Arc<Topic>],
+) -> Result<Rc<Outcome>> {
+    let deadline = manager.context.now().plus(CATCH_UP_TIME);
+    let mut outcome = manager.offsets.run(manager, source, topics, Depth::Complete).await?;
+    while outcome.has_failed() && manager.context.now() < deadline {
+        manager.context.backend().sleep(RETRY_INTERVAL).await;
+        if let Ok(source) = manager.client().metadata().await {
+            outcome = Box::pin(manager.offsets.run(manager, &source, topics, Depth::Complete)).await?;
+        }
+    }
+    Ok(outcome)
 }
 
 /// Returns the differences in the copied settings, and those that the mirror leaves alone.
@@ -77,7 +99,13 @@ async fn compare_settings<B: IoBackend>(
         // The round has reported an error.
         let Ok((theirs, remarks)) = translate(described) else { return };
         let Ok(expected) = while_mirrored(&theirs) else { return };
-        uncopied.add_source_settings(names[at], remarks);
+        uncopied.add_source_settings(topics[at], remarks);
+        if theirs.is_queue() && !client.matches_topic(&format!("{DEAD_LETTER_PREFIX}{}", names[at])) {
+            uncopied.add(
+                names[at],
+                format!("its dead letters, because no pattern matches {DEAD_LETTER_PREFIX}NAME"),
+            );
+        }
         uncopied.add_own_settings(topics[at], &expected, &all);
         source.source_of(topics[at]).into_iter().for_each(|theirs| uncopied.add_replicas(topics[at], theirs));
         let own = context.shard.settings_of(topics[at]);

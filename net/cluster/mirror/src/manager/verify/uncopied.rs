@@ -15,10 +15,14 @@ pub(super) struct Uncopied(BTreeMap<String, (String, usize)>);
 
 impl Uncopied {
     /// Adds the remarks of the translation of a topic's settings.
-    pub(super) fn add_source_settings(&mut self, topic: &str, remarks: Vec<String>) {
-        // That setting is copied at the promotion.
-        for remark in remarks.iter().filter(|remark| !remark.starts_with("queue=true")) {
-            self.add(topic, format!("the source's setting {remark}"));
+    pub(super) fn add_source_settings(&mut self, topic: &Topic, remarks: Vec<String>) {
+        // A queue gets that setting at its promotion, and the operator may have set others here.
+        let is_equal = |remark: &str| {
+            remark.starts_with("queue=true")
+                || topic.settings.pairs().any(|(key, value)| remark.starts_with(&format!("{key}={value}:")))
+        };
+        for remark in remarks.iter().filter(|remark| !is_equal(remark)) {
+            self.add(topic.name.as_str(), format!("the source's setting {remark}"));
         }
     }
 

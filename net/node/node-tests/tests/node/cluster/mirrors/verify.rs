@@ -1,7 +1,7 @@
 //! Tests that `verify` reports each change on either side, and nothing for a healthy mirror.
 
 use super::*;
-use flumen_io::local::select2;
+use flumen_io::local::{join2, select2};
 use flumen_kafka::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use flumen_kafka::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use flumen_mirror::api::MirrorEdit;
@@ -40,6 +40,7 @@ fn each_change_of_an_equal_copy_is_reported() {
         SourceEndsEarlier,
         GroupDeletedAtTheSource,
         GroupMovedHere,
+        OffsetMetadataChangedHere,
         SettingChangedHere,
     }
     let reports = [
@@ -48,6 +49,7 @@ fn each_change_of_an_equal_copy_is_reported() {
         (Change::SourceEndsEarlier, "t/0"),
         (Change::GroupDeletedAtTheSource, "group billing"),
         (Change::GroupMovedHere, "group billing"),
+        (Change::OffsetMetadataChangedHere, "other metadata"),
         (Change::SettingChangedHere, "retention.bytes"),
     ];
     for (change, report) in reports {
@@ -68,6 +70,7 @@ fn each_change_of_an_equal_copy_is_reported() {
                 }
                 Change::GroupDeletedAtTheSource => sites.kafka.borrow_mut().committed = -1,
                 Change::GroupMovedHere => sites.nodes.commit("t", 3, ("", -1)).await,
+                Change::OffsetMetadataChangedHere => sites.nodes.commit("t", 1, ("", -1)).await,
                 Change::SettingChangedHere => sites.alter("retention.bytes", "123456789").await.unwrap(),
             }
             let differences = sites.differences().await;
@@ -192,13 +195,14 @@ fn the_promotion_and_its_dry_run_say_that_they_cannot_see_the_native_workers_of_
 }
 
 #[test]
-fn the_dry_run_names_a_committed_offset_beyond_the_end_of_the_source() {
+fn verify_and_the_dry_run_name_a_committed_offset_beyond_the_end_of_the_source() {
     with_kafka(|sites| async move {
         sites.log(0).write(&["a", "b"]);
         sites.kafka.borrow_mut().committed = 50;
         sites.create().await;
-        let warnings = sites.check_promotion().await.warnings.concat();
-        assert!(warnings.contains("its offset 50 in t/0 is beyond the end"), "{warnings}");
+        for lines in [sites.check_promotion().await.warnings.concat(), sites.not_compared().await] {
+            assert!(lines.contains("its offset 50 in t/0 is beyond the end"), "{lines}");
+        }
     });
 }
 
@@ -238,6 +242,78 @@ fn a_busy_mirror_whose_source_compacts_at_once_has_no_difference() {
             }
         })
         .await;
+    });
+}
+
+#[test]
+fn a_short_lag_is_no_difference_after_a_change_of_the_copys_leader() {
+    for node in 0..3 {
+        with_kafka(move |sites| async move {
+            sites.log(0).write(&["a"]);
+            sites.create().await;
+            sites.wait(15).await;
+            // Until it has caught up, a new leader has only the replicated time of the last complete copy.
+            sites.kafka.borrow_mut().extra_fetch_ms = 3000;
+            sites.nodes.kill(node);
+            sites.nodes.start_with(node, |_| {});
+            sites.nodes.wait_ready().await;
+            sites.log(0).write(&["b"]);
+            let differences = loop {
+                let step =
+                    sites.run(Operation::Verify { name: name(), topics: Vec::new(), from: None }).await;
+                // The client also repeats a step that fails during an election.
+                match step.map(|step| step.verification.unwrap()) {
+                    Ok(step) if step.failure.is_none() => break step.differences,
+                    _ => sites.nodes.backend.sleep(ms(50)).await,
+                }
+            };
+            assert_eq!(differences, [""; 0], "node {node}");
+        });
+    }
+}
+
+#[test]
+fn a_short_outage_of_the_sources_coordinator_is_no_difference_but_a_long_one_is() {
+    for (seconds, is_difference) in [(3, false), (30, true)] {
+        with_kafka(move |sites| async move {
+            sites.log(0).write(&["a"]);
+            sites.create().await;
+            sites.kafka.borrow_mut().has_offline_coordinator = true;
+            let outage = async {
+                sites.wait(seconds).await;
+                sites.kafka.borrow_mut().has_offline_coordinator = false;
+            };
+            let ((), differences) = join2(outage, sites.differences()).await;
+            assert_eq!(differences.contains("failed to copy the offsets"), is_difference, "{differences}");
+        });
+    }
+}
+
+#[test]
+fn verify_and_the_dry_run_name_a_group_that_reads_a_mirrored_topic_but_matches_no_pattern() {
+    with_kafka(|sites| async move {
+        sites.log(0).write(&["a"]);
+        sites.kafka.borrow_mut().groups.extend([("shipping".to_owned(), 1), ("idle".to_owned(), -1)]);
+        let mut mirror = new_mirror();
+        mirror.groups = vec!["billing".into()];
+        sites.run(Operation::Create(mirror)).await.unwrap();
+        sites.wait(5).await;
+        for lines in [sites.check_promotion().await.warnings.concat(), sites.not_compared().await] {
+            assert!(lines.contains("shipping") && !lines.contains("idle"), "{lines}");
+        }
+        assert_eq!(sites.differences().await, "");
+    });
+}
+
+#[test]
+fn verify_names_the_dead_letters_of_a_queue_if_no_pattern_matches_them() {
+    with_kafka(|sites| async move {
+        sites.kafka.borrow_mut().settings.insert("queue", "true");
+        let mut mirror = new_mirror();
+        mirror.topics = vec!["t".into()];
+        sites.run(Operation::Create(mirror)).await.unwrap();
+        sites.wait(5).await;
+        assert!(sites.not_compared().await.contains("dead letters"));
     });
 }
 
