@@ -18,6 +18,7 @@ MAIN = "org.apache.kafka.connect.mirror.MirrorMaker"
 JAVA_TOOL = f"java {' '.join(JVM_OPTIONS)} -cp '{CLIENTS}/kafka-tools/*' org.apache.kafka.tools"
 PROGRAMS = f"""
 flumen() {{ "$0" "$@"; }}
+kafka-topics.sh() {{ {JAVA_TOOL}.TopicCommand "$@"; }}
 kafka-get-offsets.sh() {{ {JAVA_TOOL}.GetOffsetShell "$@"; }}
 kafka-consumer-groups.sh() {{ {JAVA_TOOL}.consumer.group.ConsumerGroupCommand "$@"; }}
 """
@@ -30,9 +31,11 @@ ONE_BROKER = {"replication.factor": 1} | {f"{topic}.replication.factor": 1 for t
 PARTITIONS = BUSY, LATE, IDLE = range(3)
 # The end offset of each partition at the promotion.
 CUTOVER = 10
-GROUPS_AT_CUTOVER = {"behind": 3, "midway": 4, "finished": 5, "rewound": 8}
+GROUPS_AT_CUTOVER = {"behind": 3, "midway": 4, "connect-finished": 5, "rewound": 8}
 # How long the guide waits for the committed offsets.
 OFFSET_SYNC_SECONDS = 30
+# Names that MirrorMaker's defaults or its earlier releases leave out or change.
+SPECIAL_NAMES = "orders.replica", "orders.internal", "orders-heartbeats", "orders.heartbeats"
 
 
 def properties(path: Path) -> dict[str, str]:
@@ -110,6 +113,14 @@ class Move:
         list(steps)
         assert self.flumen.admin.describe_acls(acl(admin.AclOperation.WRITE, admin.AclBindingFilter)).result(PATIENCE_SECONDS)
 
+    def cut_over_again(self) -> None:
+        for topic in self.flumen.admin.list_topics(timeout=PATIENCE_SECONDS).topics:
+            if topic.startswith("orders"):
+                done(self.flumen.admin.delete_topics([topic]))
+        mirror(self.node, "create", "again", "--from", self.addresses["kafka1:9092"], "--topics", "orders.*")
+        wait_until_promotable(self.node, "again")
+        mirror(self.node, "promote", "again")
+
     def write_transactions(self, values: range) -> None:
         """Aborted records and transaction markers make Flumen's offsets higher than Kafka's will be."""
         producer = self.flumen.producer({"transactional.id": "shop"})
@@ -160,19 +171,42 @@ def go_back(move: Move) -> None:
         move.write_transactions(range(400, 600))
         busy = [offset for partition, offset, *_ in move.flumen.read("orders") if partition == BUSY]
         commit(move.flumen, "midway", [busy[-50], CUTOVER, CUTOVER])
-        commit(move.flumen, "finished", [busy[-1] + 1, CUTOVER + 1, CUTOVER])
+        commit(move.flumen, "connect-finished", [busy[-1] + 1, CUTOVER + 1, CUTOVER])
         move.wait_for_last_records(mirrormaker)
-        finished = {BUSY: len(busy), LATE: CUTOVER + 1, IDLE: GROUPS_AT_CUTOVER["finished"]}
-        becomes(finished, lambda: committed(move.kafka, "finished"), OFFSET_SYNC_SECONDS)
+        finished = {BUSY: len(busy), LATE: CUTOVER + 1, IDLE: GROUPS_AT_CUTOVER["connect-finished"]}
+        becomes(finished, lambda: committed(move.kafka, "connect-finished"), OFFSET_SYNC_SECONDS)
         becomes(True, lambda: committed(move.kafka, "midway")[BUSY] >= CUTOVER, OFFSET_SYNC_SECONDS)
         mirrormaker.stop()
 
     assert contents(move.kafka) == contents(move.flumen)
-    for group in "behind", "midway", "finished", "new":
+    for group in "behind", "midway", "connect-finished", "new":
         assert unread(move.kafka, group) >= unread(move.flumen, group), f"{group} would skip records"
     for group in "behind", "rewound":
         assert committed(move.kafka, group) == dict.fromkeys(PARTITIONS, GROUPS_AT_CUTOVER[group])
     assert not committed(move.kafka, "new")
+
+
+def go_back_again(move: Move) -> None:
+    """MirrorMaker's stored offsets are now too high for BUSY, and too low for LATE."""
+    move.kafka.write("orders", range(700, 710), partition=LATE)
+    for topic in SPECIAL_NAMES:
+        move.kafka.create(topic)
+        move.kafka.write(topic, range(CUTOVER))
+    move.cut_over_again()
+
+    # Kafka refuses to create a topic with a setting that only Flumen has.
+    move.flumen.create("orders.jobs", 2, {"queue": "true", "queue.order": "key"})
+    for partition in BUSY, LATE:
+        for topic in "orders", "orders.jobs":
+            move.flumen.write(topic, range(800, 900), partition=partition, key="key")
+    for topic in SPECIAL_NAMES:
+        move.flumen.write(topic, range(800, 900))
+    list(move.run_section("Go back to Kafka"))
+    with move.start_mirrormaker() as mirrormaker:
+        move.wait_for_last_records(mirrormaker)
+        mirrormaker.stop()
+    [settings] = done(move.kafka.admin.describe_configs([admin.ConfigResource("topic", "orders.jobs")]))
+    assert settings["retention.ms"].value == "-1"
 
 
 def the_way_back_to_kafka_copies_each_record_once(*_: object) -> None:
@@ -184,4 +218,6 @@ def the_way_back_to_kafka_copies_each_record_once(*_: object) -> None:
             stopping(Node(f"{HOST}:0", f"security={files / HOST}", *NODE_SETTINGS)) as node,
             patch.dict(os.environ, FLUMEN_SERVER=node.native, FLUMEN_CREDENTIALS=str(files / "admin")),
         ):
-            go_back(Move(broker.address, node, files / "admin", directory))
+            move = Move(broker.address, node, files / "admin", directory)
+            go_back(move)
+            go_back_again(move)
