@@ -2,7 +2,7 @@
 //! continue afterwards.
 
 use crate::common::cluster::Cluster;
-use crate::common::{ChildGuard, Node, collect, start_command, until};
+use crate::common::{ChildGuard, Node, assert_output, collect, send_signal, start_command, until};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
@@ -65,4 +65,31 @@ fn without_a_majority_produce_and_consume_name_the_cause_and_continue_when_it_is
         assert!(command.0.wait().unwrap().success(), "{:?}", std::fs::read_to_string(notes));
     }
     assert_eq!(printed.join().unwrap(), "one\ntwo\n");
+}
+
+#[test]
+fn mirror_verify_continues_after_a_restart_of_its_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let source = Node::start(&directory.path().join("source"));
+    let data = directory.path().join("copy");
+    let copy = Node::start(&data);
+    let native = copy.addr.to_string();
+    source.ok(&["topic", "create", "t"]);
+    source.produce(&["t"], "one\ntwo\n");
+    copy.ok(&["mirror", "create", "old", "--from", source.kafka(), "--topics", "t"]);
+    until("the copy is equal", || copy.run(&["mirror", "verify", "old"]).status.success());
+
+    // The comparison waits for the frozen source.
+    send_signal(source.pid(), "STOP");
+    let mut command = copy.command(&["mirror", "verify", "old"]);
+    let verifying = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let descriptors = format!("/proc/{}/fd", verifying.id());
+    until("it has opened its second connection", || {
+        let targets = std::fs::read_dir(&descriptors).unwrap().flatten().flat_map(|fd| fd.path().read_link());
+        targets.filter(|target| target.to_string_lossy().starts_with("socket:")).count() >= 2
+    });
+    copy.kill();
+    send_signal(source.pid(), "CONT");
+    let _copy = Node::restart(|| start_command(&data, &native), &data);
+    assert_output(&verifying.wait_with_output().unwrap(), 0, "compared 2 records");
 }

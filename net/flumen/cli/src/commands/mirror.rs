@@ -141,16 +141,17 @@ pub(super) fn run(command: &MirrorCommand, servers: &Servers, output: OutputForm
     {
         warn_of_commas(topics.iter().chain(exclude_topics));
     }
-    let mut client = match operation.is_read_only() {
-        true => NodeClient::connect(servers)?,
+    let connect_any = || match operation.is_read_only() {
+        true => NodeClient::connect(servers),
         false => {
             let settings = Settings { request_timeout: REQUEST_TIMEOUT, ..node_client::settings() };
-            NodeClient::connect_as(servers, settings, credentials::security(), RETRY_TIMEOUT)?
+            NodeClient::connect_as(servers, settings, credentials::security(), RETRY_TIMEOUT)
         }
     };
     if let Operation::Verify { name, topics, .. } = &operation {
-        return verify::run(&mut client, name, topics, output).map(failed_if);
+        return verify::run(&connect_any, name, topics, output).map(failed_if);
     }
+    let mut client = connect_any()?;
     let waiting = print::progress::waiting("waiting for the controller");
     let response = mirrors::call(&mut client, &operation);
     waiting.finish_and_clear();

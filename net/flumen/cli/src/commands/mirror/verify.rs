@@ -10,7 +10,7 @@ use flumen_model::{Code, Error, Result};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-/// A comparison can take hours, so it outlasts an election on either side.
+/// A comparison can take hours, so it outlasts an election on either side, and a restart of its node.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Without a terminal, the progress is a line at this interval.
@@ -28,8 +28,16 @@ struct Summary {
     not_compared: Vec<String>,
 }
 
+/// Connects to any of the servers.
+type Connect<'a> = &'a dyn Fn() -> Result<NodeClient>;
+
 /// Requests one step, and repeats it after a failure that may be transient.
-fn run_step(client: &mut NodeClient, operation: &Operation, has_begun: bool) -> Result<Verification> {
+fn run_step(
+    client: &mut NodeClient,
+    connect: Connect,
+    operation: &Operation,
+    has_begun: bool,
+) -> Result<Verification> {
     let started = Instant::now();
     loop {
         let error = match mirrors::call(client, operation).map(|response| response.verification) {
@@ -37,6 +45,13 @@ fn run_step(client: &mut NodeClient, operation: &Operation, has_begun: bool) -> 
             Ok(step) => return Ok(step.unwrap_or_default()),
             // The first step has shown that the request is valid.
             Err(error) if has_begun && error.code == Code::InvalidRequest => error,
+            Err(error) if error.code == Code::Closed => match connect() {
+                Ok(reconnected) => {
+                    *client = reconnected;
+                    error
+                }
+                Err(error) => error,
+            },
             Err(error) => return Err(error),
         };
         if started.elapsed() >= RETRY_TIMEOUT {
@@ -47,12 +62,8 @@ fn run_step(client: &mut NodeClient, operation: &Operation, has_begun: bool) -> 
 }
 
 /// Returns whether it has found a difference.
-pub(super) fn run(
-    client: &mut NodeClient,
-    name: &str,
-    topics: &[String],
-    output: OutputFormat,
-) -> Result<bool> {
+pub(super) fn run(connect: Connect, name: &str, topics: &[String], output: OutputFormat) -> Result<bool> {
+    let mut client = connect()?;
     let bar = progress::fraction("comparing");
     let mut summary = Summary::default();
     let mut from = None;
@@ -60,7 +71,8 @@ pub(super) fn run(
     loop {
         let operation =
             Operation::Verify { name: name.to_owned(), topics: topics.to_vec(), from: from.clone() };
-        let step = run_step(client, &operation, from.is_some()).inspect_err(|_| bar.finish_and_clear())?;
+        let step = run_step(&mut client, connect, &operation, from.is_some())
+            .inspect_err(|_| bar.finish_and_clear())?;
         if from.is_none() && !step.lists_not_compared {
             summary.not_compared.push(OLD_CONTROLLER.to_owned());
         }
