@@ -42,7 +42,8 @@ pub(super) async fn find<B: IoBackend>(
     readers.extend((read < all).then(|| format!("perhaps {} whose offsets were not read", all - read)));
     (!readers.is_empty()).then(|| {
         format!(
-            "groups that read a mirrored topic but match no pattern, so their offsets are not copied: {}; see {}",
+            "groups that read a mirrored topic but match no pattern, so their offsets are not copied: {}; \
+             {} replaces the patterns, so repeat the flag for each one that should stay",
             readers.join(", "),
             advice::command("mirror alter", &[&round.client.mirror.name], "--groups PATTERN")
         )

@@ -89,7 +89,9 @@ pub(super) fn adoption(adoption: &Adoption, mirror: &str, all: bool) -> String {
     let adopted = adoption.adopted;
     let count = adoption.different_count;
     let title = match all {
-        true => format!("{count} were not the source's, and are deleted or replaced"),
+        true => format!(
+            "{count} were not the source's, and are deleted or replaced unless their row says otherwise"
+        ),
         false => format!(
             "{count} others are not the source's, and stay; `flumen mirror adopt {mirror} --all` deletes or \
              replaces them here"
