@@ -143,6 +143,8 @@ struct JournalBatch {
     group: u64,
     offset: u64,
     bytes: Range<u64>,
+    /// Its write also has a frame of another Raft group, such as the metadata's hard state.
+    shares_write: bool,
 }
 
 const FILE_HEADER_BYTES: usize = 8192;
@@ -156,7 +158,7 @@ const KIND_DIRECTORY: u8 = 9;
 fn batches_of(file: &Path) -> Vec<JournalBatch> {
     let bytes = std::fs::read(file).unwrap();
     let first = number(&bytes, 56, 8);
-    let mut found = Vec::new();
+    let mut found: Vec<JournalBatch> = Vec::new();
     let mut at = FILE_HEADER_BYTES;
     while at + FRAME_HEADER_BYTES <= bytes.len() && number(&bytes, at + 8, 8) == first + at as u64 {
         let kind = bytes[at + 7];
@@ -169,7 +171,12 @@ fn batches_of(file: &Path) -> Vec<JournalBatch> {
                 group: number(&bytes, at + 32, 8),
                 offset: number(&bytes, at + 56, 8),
                 bytes: at as u64..end as u64,
+                shares_write: false,
             });
+        }
+        if kind == KIND_DIRECTORY && number(&bytes, at + FRAME_HEADER_BYTES, 4) > 1 {
+            let write = at as u64 - number(&bytes, at + 16, 4);
+            found.iter_mut().for_each(|batch| batch.shares_write |= batch.write == write);
         }
         at = end.next_multiple_of(if kind == KIND_DIRECTORY { BLOCK_BYTES } else { 8 });
     }
@@ -220,7 +227,9 @@ fn a_corrupt_journal_is_reported_its_partition_is_served_up_to_it_and_a_repair_d
         let hit = rng.below(2) as u32;
         let batches = batches_in_journals(&data, group_of(&data, hit.into()));
         assert_eq!(batches.len() as u64, RECORDS, "every record is in the journal");
-        let batch = &batches[rng.below(RECORDS - 1) as usize];
+        // A corrupt write affects every Raft group in it.
+        let alone = Vec::from_iter(batches[..batches.len() - 1].iter().filter(|batch| !batch.shares_write));
+        let batch = alone[rng.below(alone.len() as u64) as usize];
         let lost = batch.offset;
         let rest = batch.offset + 1..RECORDS;
         flip_a_bit(&batch.file, batch.bytes.start + rng.below(batch.bytes.end - batch.bytes.start), &mut rng);
