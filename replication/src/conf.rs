@@ -211,8 +211,7 @@ impl Conf {
 fn take_ids(bytes: &mut &[u8], count: usize) -> Vec<ReplicaId> {
     let (mine, rest) = bytes.split_at(8 * count);
     *bytes = rest;
-    let id = |raw: &[u8]| ReplicaId(u64::from_le_bytes(raw.try_into().expect("chunks of 8")));
-    mine.chunks_exact(8).map(id).collect()
+    mine.as_chunks().0.iter().map(|raw| ReplicaId(u64::from_le_bytes(*raw))).collect()
 }
 
 #[cfg(test)]

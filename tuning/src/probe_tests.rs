@@ -76,7 +76,7 @@ fn the_file_is_filled_with_data_that_does_not_compress() {
     let mut seen = std::collections::BTreeSet::new();
     for position in [0, 1 << 20] {
         std::os::unix::fs::FileExt::read_exact_at(&target.plain, buffer.as_mut_slice(), position).unwrap();
-        for word in buffer.as_slice().chunks_exact(8) {
+        for word in buffer.as_slice().as_chunks::<8>().0 {
             seen.insert(word.to_vec());
         }
     }

@@ -23,11 +23,11 @@ impl Aligned {
         crate::sys::advise_huge_pages(&mut bytes[start..start + pages]);
         let mut buffer = Aligned { bytes, start, len };
         let mut state = 0x9e37_79b9_7f4a_7c15u64;
-        for word in buffer.bytes_mut().chunks_exact_mut(8) {
+        for word in buffer.bytes_mut().as_chunks_mut::<8>().0 {
             state ^= state << 13;
             state ^= state >> 7;
             state ^= state << 17;
-            word.copy_from_slice(&state.to_le_bytes());
+            *word = state.to_le_bytes();
         }
         buffer
     }

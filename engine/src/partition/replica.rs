@@ -48,7 +48,7 @@ impl<B: IoBackend> Partition<B> {
     /// The number of distinct nodes among the replicas. A replica that moves between two cores appears twice
     /// on its node.
     pub(super) fn nodes_among(&self, ids: impl Iterator<Item = ReplicaId>) -> usize {
-        let mut nodes = SmallVec::<[_; REASSIGNMENT_REPLICAS_MAX]>::new();
+        let mut nodes = SmallVec::<_, REASSIGNMENT_REPLICAS_MAX>::new();
         for node in ids.map(|id| self.location_of(id).map(|(node, _)| node)) {
             if node.is_none() || !nodes.contains(&node) {
                 nodes.push(node);

@@ -252,7 +252,7 @@ impl<B: IoBackend> Shard<B> {
             log.is_read.set(driver.is_leader() || driver.hints().has_readers());
         }
         let mut log_start = None;
-        let mut commands = SmallVec::<[_; 2]>::new();
+        let mut commands = SmallVec::<_, 2>::new();
         for entry in &entries {
             self.log.apply(log, entry);
             let Some(command) = PartitionCommand::of(log.raft_group(), entry)? else { continue };

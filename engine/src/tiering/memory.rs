@@ -26,9 +26,7 @@ impl MemoryPool {
     pub(super) fn reserve(&self, bytes: usize, limit: usize) -> Option<Reservation> {
         self.0
             .bytes
-            .fetch_update(Relaxed, Relaxed, |used| {
-                (used == 0 || used + bytes <= limit).then_some(used + bytes)
-            })
+            .try_update(Relaxed, Relaxed, |used| (used == 0 || used + bytes <= limit).then_some(used + bytes))
             .inspect_err(|_| _ = self.0.refusals.fetch_add(1, Relaxed))
             .ok()?;
         Some(Reservation(self.clone(), bytes))

@@ -27,7 +27,8 @@ impl flumen_bytes {
 
     unsafe fn get<'a>(self, name: &str) -> Status<Option<&'a [u8]>> {
         // SAFETY: the header's contract.
-        Ok(Some(unsafe { array(self.data.cast(), self.size, name) }?).filter(|_| !self.data.is_null()))
+        let bytes = unsafe { array(self.data.cast(), self.size, name) }?;
+        Ok((!self.data.is_null()).then_some(bytes))
     }
 }
 

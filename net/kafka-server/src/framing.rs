@@ -14,7 +14,7 @@ const COPIED_BYTES_MAX: usize = 1024;
 
 /// An encoded response, without its length prefix.
 pub(crate) struct Response {
-    pub(crate) pieces: SmallVec<[Bytes; 1]>,
+    pub(crate) pieces: SmallVec<Bytes, 1>,
     /// For a successful Produce, when its batches became durable.
     pub(crate) durable_at: Option<Mono>,
 }

@@ -70,8 +70,8 @@ type Outcome = Option<(BTreeMap<RaftGroupId, Recovered>, OrphanFrames, bool)>;
 
 pub(super) fn recovery(data: &[u8]) {
     BASE.with(|base| {
-        let edits: Vec<_> =
-            data.chunks_exact(EDIT_BYTES).take(EDITS_MAX).map(|edit| Edit::read(edit, &base.files)).collect();
+        let (edits, _) = data.as_chunks::<EDIT_BYTES>();
+        let edits: Vec<_> = edits.iter().take(EDITS_MAX).map(|edit| Edit::read(edit, &base.files)).collect();
         edits.iter().for_each(|edit| edit.apply(base));
         let spec = base.spec.clone();
         let outcome = on_core(&base.world, |backend| async move {

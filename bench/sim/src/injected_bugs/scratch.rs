@@ -60,22 +60,19 @@ impl Scratch {
         let from = binary.as_deref().and_then(Path::parent).filter(|folder| folder.ends_with(PROFILE_FOLDER));
         let to = self.target().join(PROFILE_FOLDER);
         let Some(from) = from.filter(|_| !to.exists()) else { return Ok(()) };
-        for part in ["deps", "build", ".fingerprint"] {
-            let (from, to) = (from.join(part), to.join(part));
-            fs::create_dir_all(&to).map_err(|error| failed(&to, &error))?;
-            let there = fs::read_dir(&from).map_err(|error| failed(&from, &error))?;
-            // Test binaries have no extension.
-            let is_theirs = |path: &PathBuf| {
-                let name = path.file_name().unwrap_or_default().to_string_lossy();
-                !name.contains("flumen") && (name.contains('.') || path.is_dir())
-            };
-            let theirs = there.flatten().map(|entry| entry.path()).filter(is_theirs);
-            // Preserve modification times, which cargo relies on.
-            let copied =
-                Command::new("cp").args(["-a", "--reflink=auto", "-t"]).arg(&to).args(theirs).status();
-            if !copied.is_ok_and(|status| status.success()) {
-                return Err(format!("failed to copy {} to {}", from.display(), to.display()));
-            }
+        // Cargo keeps everything of a package in a folder with its name.
+        let (from, to) = (from.join("build"), to.join("build"));
+        fs::create_dir_all(&to).map_err(|error| failed(&to, &error))?;
+        let there = fs::read_dir(&from).map_err(|error| failed(&from, &error))?;
+        let theirs = there.flatten().filter(|entry| !entry.file_name().to_string_lossy().contains("flumen"));
+        // Preserve modification times, which cargo relies on.
+        let copied = Command::new("cp")
+            .args(["-a", "--reflink=auto", "-t"])
+            .arg(&to)
+            .args(theirs.map(|entry| entry.path()))
+            .status();
+        if !copied.is_ok_and(|status| status.success()) {
+            return Err(format!("failed to copy {} to {}", from.display(), to.display()));
         }
         Ok(())
     }

@@ -105,7 +105,7 @@ pub(crate) fn decode(payload: &[u8]) -> Option<(Vec<DirectoryEntry>, u32)> {
     if rows.len() != (u32_at(head, 0) as usize).checked_mul(ROW_BYTES)? {
         return None;
     }
-    let rows = rows.chunks_exact(ROW_BYTES).map(|row| DirectoryEntry {
+    let rows = rows.as_chunks::<ROW_BYTES>().0.iter().map(|row| DirectoryEntry {
         raft_group: RaftGroupId(u64_at(row, 0)),
         first_index: u64_at(row, 8),
         last_index: u64_at(row, 16),

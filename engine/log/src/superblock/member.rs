@@ -37,7 +37,7 @@ impl Member {
         let (head, rows) = block[LAYOUT_BYTES..].split_at_mut(HEAD_BYTES);
         head[..4].copy_from_slice(&self.node.0.to_le_bytes());
         head[4..].copy_from_slice(&(self.known.len() as u32).to_le_bytes());
-        for (row, (node, directory)) in rows.chunks_exact_mut(ROW_BYTES).zip(&self.known) {
+        for (row, (node, directory)) in rows.as_chunks_mut::<ROW_BYTES>().0.iter_mut().zip(&self.known) {
             row[..4].copy_from_slice(&node.0.to_le_bytes());
             row[4..].copy_from_slice(directory.as_bytes());
         }
@@ -53,8 +53,9 @@ impl Member {
         if count > FIRST_MEMBERS_MAX {
             return None;
         }
-        let row = |row: &[u8]| Some((NodeId(number(row)), Uuid::from_slice(&row[4..]).ok()?));
-        let known = rows.chunks_exact(ROW_BYTES).take(count).map(row).collect::<Option<Vec<_>>>()?;
+        let row = |row: &[u8; ROW_BYTES]| Some((NodeId(number(row)), Uuid::from_slice(&row[4..]).ok()?));
+        let known =
+            rows.as_chunks::<ROW_BYTES>().0.iter().take(count).map(row).collect::<Option<Vec<_>>>()?;
         Some((node != NodeId(0)).then_some(Member { node, known }))
     }
 }

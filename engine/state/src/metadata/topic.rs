@@ -32,7 +32,7 @@ impl Replica {
 pub type ShardAddress = (NodeId, ShardId);
 
 /// The locations of a partition's replicas, with the preferred leader first.
-pub type Places = SmallVec<[ShardAddress; FAILOVER_REPLICAS]>;
+pub type Places = SmallVec<ShardAddress, FAILOVER_REPLICAS>;
 
 /// A reassignment in progress. All replicas stay until the target replicas have caught up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl InitialReplicas {
 }
 
 /// The replicas of one Raft group, with the preferred leader first.
-pub type Replicas = SmallVec<[Replica; 1]>;
+pub type Replicas = SmallVec<Replica, 1>;
 
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -113,7 +113,7 @@ fn read_producer(reader: &mut Reader<'_>) -> Result<(ProducerId, ProducerHistory
     if kept > PRODUCER_BATCHES_KEPT || row.producer.get() < 0 {
         return Err(reader.malformed("a producer has a negative id or too many batches"));
     }
-    let mut batches = SmallVec::<[BatchMetadata; PRODUCER_BATCHES_KEPT]>::new();
+    let mut batches = SmallVec::<BatchMetadata, PRODUCER_BATCHES_KEPT>::new();
     for _ in 0..kept {
         batches.push(reader.fixed::<BatchRow>()?.into());
     }

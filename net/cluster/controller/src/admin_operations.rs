@@ -247,7 +247,7 @@ impl ReplicaPlacer<'_> {
             _ => {
                 let places =
                     to.iter().map(|target| self.place(&view, partition, *target)).collect::<Result<_>>()?;
-                Assignment { places, is_single: Some(to.len() == 1).filter(|_| view.size() > 1) }
+                Assignment { places, is_single: (view.size() > 1).then_some(to.len() == 1) }
             }
         };
         view.check_places(partition, &assignment.places)?;

@@ -74,7 +74,7 @@ pub(crate) struct FrameBuilder {
     /// The first slice is a placeholder for `front`.
     slices: Vec<Bytes>,
     /// Whether each payload is a batch.
-    are_batches: SmallVec<[bool; 64]>,
+    are_batches: SmallVec<bool, 64>,
     payload_bytes: usize,
     messages: u16,
 }

@@ -368,7 +368,7 @@ async fn write<S: Stream>(stream: &S, bytes: Bytes) -> Result<()> {
 
 fn nonce<B: IoBackend>(backend: &B) -> [u8; 32] {
     let mut nonce = [0; 32];
-    nonce.chunks_exact_mut(8).for_each(|bits| bits.copy_from_slice(&backend.entropy().to_le_bytes()));
+    nonce.as_chunks_mut().0.fill_with(|| backend.entropy().to_le_bytes());
     nonce
 }
 

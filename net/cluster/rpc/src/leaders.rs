@@ -28,7 +28,7 @@ pub enum UpdateSource {
 }
 
 /// The latest report of each source for one Raft group.
-type Reports = SmallVec<[(UpdateSource, Leadership); 1]>;
+type Reports = SmallVec<(UpdateSource, Leadership), 1>;
 
 /// A Raft group for which this node knows no leader.
 #[derive(Clone, Copy)]

@@ -92,7 +92,7 @@ pub struct PartitionRead {
     pub result: Result<FetchedPart>,
 }
 
-type Reads = SmallVec<[PartitionRead; 1]>;
+type Reads = SmallVec<PartitionRead, 1>;
 
 /// A partition to read, after its shard's index and its rank.
 type Unread = (usize, u64, RaftGroupId);
@@ -193,7 +193,7 @@ impl<B: IoBackend> WatchedFetches<B> {
         &mut self,
         bounds: FetchBounds,
         rank: impl Fn(usize) -> u64,
-    ) -> SmallVec<[PartitionRead; 1]> {
+    ) -> SmallVec<PartitionRead, 1> {
         self.requests += 1;
         self.shards.iter_mut().for_each(|shard| (shard.bytes, shard.is_lagging) = (0, false));
         let count = self.shards.iter().map(|shard| shard.partitions).sum::<usize>();
@@ -229,7 +229,7 @@ impl<B: IoBackend> WatchedFetches<B> {
     async fn read_and_wait(
         &mut self,
         bounds: FetchBounds,
-        mut unread: SmallVec<[Unread; 4]>,
+        mut unread: SmallVec<Unread, 4>,
         rank: &impl Fn(usize) -> u64,
         reads: &mut Reads,
     ) {
@@ -306,7 +306,7 @@ impl<B: IoBackend> WatchedFetches<B> {
         reads_all: bool,
         rank: &impl Fn(usize) -> u64,
         reads: &Reads,
-    ) -> SmallVec<[Unread; 4]> {
+    ) -> SmallVec<Unread, 4> {
         for raft_group in self.changes.partitions.borrow_mut().drain(..) {
             let Some(one) = self.partitions.get_mut(&raft_group) else { continue };
             one.end = None;

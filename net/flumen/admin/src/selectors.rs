@@ -5,7 +5,7 @@ use flumen_model::{Code, Error, Offset, UnixMillis, units};
 use jiff::civil::Date;
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use regex::bytes::{Regex, RegexBuilder};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -102,7 +102,7 @@ impl Time {
             Ok(seconds @ 0..SECONDS_BELOW) => Some(seconds * 1000),
             Ok(millis) => Timestamp::from_millisecond(millis).ok().map(|_| millis),
             Err(_) => with_fraction(text)
-                .or_else(|| parse_date_time(text, &Timestamp::now().to_zoned(zone.clone())))
+                .or_else(|| parse_date_time(text, &Timestamp::now().to_zoned_datetime(zone.clone())))
                 .map(Timestamp::as_millisecond),
         };
         millis.map(|millis| Time::At(UnixMillis(millis))).ok_or_else(|| {
@@ -143,7 +143,7 @@ fn with_fraction(text: &str) -> Option<Timestamp> {
 }
 
 /// Parses a date, a time of day or both. The hour may have one digit, and a zone may follow.
-fn parse_date_time(text: &str, now: &Zoned) -> Option<Timestamp> {
+fn parse_date_time(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     let mut text = text.trim().to_owned();
     if let Some(hour) = text.find(':').and_then(|colon| colon.checked_sub(1))
         && let Some(before) = text.get(..hour)
@@ -172,7 +172,7 @@ fn split_zone<'a>(text: &'a str, default: &TimeZone) -> Option<(&'a str, TimeZon
     }
 }
 
-fn in_zone(text: &str, now: &Zoned) -> Option<Timestamp> {
+fn in_zone(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     let on = |date: Date, time: &str| {
         let time = if time.is_empty() { "00:00" } else { time.trim_start() };
         now.time_zone().to_timestamp(date.to_datetime(time.parse().ok().filter(|_| time.contains(':'))?)).ok()
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_typed_time_keeps_its_zone_and_next_is_never_in_the_past() {
-        let now: Zoned = "2027-01-04T22:00+01:00[+01:00]".parse().unwrap();
+        let now: ZonedDateTime = "2027-01-04T22:00+01:00[+01:00]".parse().unwrap();
         for (text, expected) in [
             ("02:00", "2027-01-04T01:00Z"),
             ("next 2:00", "2027-01-05T01:00Z"),

@@ -130,7 +130,7 @@ mod tests {
         assert!(take(&mut verifier, 11, b"x").unwrap_err().contains("not what was published"));
         assert!(take(&mut verifier, 0, b"a").is_err());
         let right = partition_of(b"11", PARTITIONS).0;
-        let wrong = PartitionNumber((right + 1) % PARTITIONS.get());
+        let wrong = PartitionNumber((right + 1) % PARTITIONS);
         assert!(verifier.verify(wrong, Some(b"11"), Some(source.line(10))).unwrap_err().contains("belong"));
         assert!(verifier.verify(wrong, None, Some(b"a")).is_err());
         assert!(verifier.verify(wrong, Some(b"eleven"), Some(b"a")).is_err());

@@ -31,7 +31,7 @@ use std::time::Duration;
 pub(super) const WAIT_MS_MAX: i32 = 60_000;
 
 /// The partitions that a request has read or refused.
-type Responses = SmallVec<[PartitionResponse; 1]>;
+type Responses = SmallVec<PartitionResponse, 1>;
 
 /// Responds once enough bytes are available or the wait time has passed.
 ///
@@ -262,7 +262,7 @@ fn reply(
     fetched: &mut Responses,
     throttle_ms: i32,
 ) -> FetchReply {
-    let mut changed = SmallVec::<[usize; 4]>::new();
+    let mut changed = SmallVec::<usize, 4>::new();
     let keys = if let SessionMode::Incremental { .. } = mode {
         fetched.retain(|part| !part.is_unchanged);
         fetched.sort_unstable_by_key(|part| {

@@ -349,11 +349,7 @@ pub(super) async fn elect<B: IoBackend>(
     let view = context.view();
     let policy = LeaderPolicy::of(&view);
     for partition @ Partition { raft_group, replicas, .. } in partitions {
-        let only = || {
-            Some(replicas[0].place())
-                .filter(|_| replicas.len() == 1)
-                .and(context.view().first_place(*raft_group)?)
-        };
+        let only = || context.view().first_place(*raft_group)?.filter(|_| replicas.len() == 1);
         let leader = context.router().leaders().of(*raft_group).and_then(|known| known.leader).or_else(only);
         let refusal = match (kind, leader) {
             (PREFERRED, Some(leader)) if leader.0 != policy.preferred(partition).node => {

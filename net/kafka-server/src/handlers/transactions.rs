@@ -219,7 +219,7 @@ async fn stage_offsets<B: IoBackend>(
             begins: header.version >= SECOND_PROTOCOL_FROM,
             offsets: CommitOffsets {
                 group: request.group_id.as_str().to_owned(),
-                generation: request.generation_id,
+                generation: request.generation_id_or_member_epoch,
                 member: request.member_id.as_str().to_owned(),
                 instance: request.group_instance_id.map(|instance| instance.as_str().to_owned()),
                 is_native: false,

@@ -70,7 +70,7 @@ impl ProduceRequest {
         let transactional_id = reader.text()?.map(str::to_owned);
         let acks = reader.i16()?;
         let _timeout_ms = reader.i32()?;
-        let mut ranges = SmallVec::<[_; 32]>::new();
+        let mut ranges = SmallVec::<_, 32>::new();
         topics.resize_with(reader.count(1)?.unwrap_or(0), ProduceTopic::default);
         for ProduceTopic { topic, partitions } in &mut topics {
             topic.read_over(&mut reader, header.version >= IDS_FROM)?;

@@ -317,8 +317,8 @@ fn active(reader: &mut Reader) -> Result<ActiveSegment> {
 
 fn entry(reader: &mut Reader) -> Result<IndexEntry> {
     let mut bytes = [0; ENTRY_BYTES];
-    for word in bytes.chunks_exact_mut(8) {
-        word.copy_from_slice(&reader.u64()?.to_le_bytes());
+    for word in bytes.as_chunks_mut::<8>().0 {
+        *word = reader.u64()?.to_le_bytes();
     }
     Ok(IndexEntry::read_from_bytes(&bytes).expect("any 64 bytes are an entry"))
 }

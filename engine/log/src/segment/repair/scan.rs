@@ -241,7 +241,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         };
         let first = block * INDEX_BLOCK_ENTRIES as u32;
         let used = self.view.entries_in_block(block);
-        let mut entries = bytes.chunks_exact(ENTRY_BYTES).take(used).zip(first..);
+        let mut entries = bytes.as_chunks::<ENTRY_BYTES>().0.iter().take(used).zip(first..);
         let wrong = entries.position(|(entry, chunk)| IndexEntry::parse(entry, seed, chunk).is_none());
         if let Some(wrong) = wrong.or((!is_zero(&bytes[used * ENTRY_BYTES..])).then_some(used)) {
             let path = self.segments.path_of(self.view.id(), FileKind::Index);

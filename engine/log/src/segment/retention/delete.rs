@@ -25,8 +25,8 @@ impl<B: IoBackend> Retention<'_, B> {
         // A path is used only under the write lock, because it may belong to a new replica once this one is
         // retired.
         let lock = async || {
-            Some(self.segments.write_lock.acquire(1).await)
-                .filter(|_| !self.segments.inner().writer.is_retired())
+            let permit = self.segments.write_lock.acquire(1).await;
+            (!self.segments.inner().writer.is_retired()).then_some(permit)
         };
         // The index is deleted last: an index without its data file is harmless, whereas a data file
         // without its index needs a repair.

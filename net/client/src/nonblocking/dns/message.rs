@@ -31,8 +31,12 @@ impl Request {
         let name = Name::new(&self.name).map_err(io::Error::other)?;
         packet.set_flags(PacketFlag::RECURSION_DESIRED);
         packet.questions.push(Question::new(name, self.family.into(), CLASS::IN.into(), false));
-        *packet.opt_mut() =
-            uses_edns.then(|| OPT { opt_codes: Vec::new(), udp_packet_size: DATAGRAM_BYTES_MAX, version: 0 });
+        *packet.opt_mut() = uses_edns.then(|| OPT {
+            opt_codes: Vec::new(),
+            udp_packet_size: DATAGRAM_BYTES_MAX,
+            version: 0,
+            flags: 0,
+        });
         packet.build_bytes_vec().map_err(io::Error::other)
     }
 

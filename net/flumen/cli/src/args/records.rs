@@ -51,7 +51,7 @@ pub enum InputFormat {
 fn header(text: &str) -> Result<Header, String> {
     let (key, value) = text.split_once(['=', ':']).map_or((text, None), |(key, value)| (key, Some(value)));
     let header = Header { key: key.to_owned().into(), value: value.map(|value| value.to_owned().into()) };
-    Some(header).filter(|_| !key.is_empty()).ok_or_else(|| "must be KEY=VALUE".to_owned())
+    (!key.is_empty()).then_some(header).ok_or_else(|| "must be KEY=VALUE".to_owned())
 }
 
 /// `flumen produce`

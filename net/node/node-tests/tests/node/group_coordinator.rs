@@ -53,7 +53,7 @@ fn a_member_continues_after_a_crash_at_any_moment_and_keeps_its_commits() {
                         }
                     }
                 }
-                for number in before.sent + 1.. {
+                for number in before.sent + 1..u64::MAX {
                     if member.is_none() || number % 5 == 0 {
                         let id = before.member.as_ref().map_or("", |joined| &joined.member);
                         let joined =

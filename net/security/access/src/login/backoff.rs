@@ -38,7 +38,7 @@ impl Backoff {
     fn record(&self, address: IpAddr, now: Mono) -> Duration {
         let latest = now.plus(FORGET_INTERVAL * FAILURES_MAX);
         let extend = |until: u64| Some(Mono(until).max(now).plus(FORGET_INTERVAL).min(latest).0);
-        let _ = self.slot(address).fetch_update(Relaxed, Relaxed, extend);
+        let _ = self.slot(address).try_update(Relaxed, Relaxed, extend);
         (DELAY_MIN * (1 << self.failures(address, now).saturating_sub(FAILURES_TOLERATED))).min(DELAY_MAX)
     }
 

@@ -28,7 +28,7 @@ impl CatchUp {
     /// The id of a new request, if one may be sent now.
     fn start(&self, now: Mono) -> Option<u64> {
         let id = now.plus(INTERVAL).0;
-        self.next_request.fetch_update(SeqCst, SeqCst, |next| (next <= now.0).then_some(id)).ok().map(|_| id)
+        self.next_request.try_update(SeqCst, SeqCst, |next| (next <= now.0).then_some(id)).ok().map(|_| id)
     }
 }
 

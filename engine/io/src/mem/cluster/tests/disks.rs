@@ -22,7 +22,7 @@ fn one_disk_hangs_or_is_full_and_the_others_go_on() {
                 let refused = Rc::clone(&refused);
                 start(machine, move |backend| async move {
                     let file = open(&backend, "/f").await;
-                    for block in 0.. {
+                    for block in 0..u64::MAX {
                         match write(&backend, &file, block, 1, Durability::Durable).await {
                             Ok(()) => written[number].set(written[number].get() + 1),
                             Err(_) => refused.set(refused.get() + 1),

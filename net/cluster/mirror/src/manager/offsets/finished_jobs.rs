@@ -88,8 +88,7 @@ impl FinishedJobSync {
                     };
                     let page = FinishedPage::from_text(&entry.value)
                         .ok_or_else(|| refusal("the source's list of finished jobs is malformed"))?;
-                    let unstored =
-                        Some(unstored.entry(partition.raft_group).or_default()).filter(|_| is_ordered);
+                    let unstored = is_ordered.then_some(unstored.entry(partition.raft_group).or_default());
                     Box::pin(self.add(round, partition.raft_group, page, before, unstored)).await
                 };
                 match step.await {

@@ -266,7 +266,7 @@ async fn busy(mut writer: Writer) {
     writer.create("memory", 1, &[FOR_EVER, ("durability", "quorum-memory")]).await;
     let producer = writer.producer().await;
     let raft_group = writer.home("quiet", 0).await.group;
-    for number in 0.. {
+    for number in 0..u64::MAX {
         writer.produce("busy", 0, bulky(number, 40_000)).await;
         let sequence = Some((producer, 0, number as i32 * 3));
         writer.produce("busy", 1, rich(Compression::Lz4, number, 3, sequence)).await;

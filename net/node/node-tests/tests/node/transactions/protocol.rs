@@ -75,10 +75,10 @@ fn a_former_member_cannot_add_offsets() {
         let current = producer
             .commit_offset("g", "t", 1)
             .with_member_id(joined.member_id)
-            .with_generation_id(joined.generation_id);
+            .with_generation_id_or_member_epoch(joined.generation_id);
         assert_eq!(node.code(5, current.clone().with_member_id(text("gone"))).await, UNKNOWN_MEMBER_ID);
         assert_eq!(
-            node.code(5, current.clone().with_generation_id(joined.generation_id - 1)).await,
+            node.code(5, current.clone().with_generation_id_or_member_epoch(joined.generation_id - 1)).await,
             ILLEGAL_GENERATION
         );
         assert_eq!(node.code(5, current).await, 0);
