@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-KAFKA_VERSION, NATS_VERSION = "4.3.1", "2.15.3"
+KAFKA_VERSION, NATS_VERSION = "4.4.0", "2.15.4"
 HERE = os.path.dirname(os.path.realpath(__file__))
 ROOT = os.path.dirname(os.path.dirname(HERE))
 TARGET = os.environ.get("CARGO_TARGET_DIR", f"{ROOT}/target")

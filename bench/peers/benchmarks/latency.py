@@ -31,7 +31,7 @@ from parts import Load as KafkaAdmin
 from plots import draw_percentiles
 from table import spread
 
-AERON_VERSION = "1.47.4"
+AERON_VERSION = "1.51.0"
 # The first records of a turn find cold caches and sleeping threads.
 DISCARDED = 50
 

@@ -21,7 +21,7 @@ PYTHON = [sys.executable, Path(__file__).with_name("client.py")]
 LIBRDKAFKA = {"librdkafka": PYTHON, "librdkafka-2.10": ["env", f"PYTHONPATH={CLIENTS}/confluent-kafka-2.10", *PYTHON]}
 JAVA = {
     f"java-{version}": ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{CLIENTS}/java-{version}:{CLIENTS}/java-{version}/*", "Survivor"]
-    for version in ["4.3.1", "3.9.1"]
+    for version in ["4.4.0", "3.9.1"]
 }
 IDEMPOTENT = "enable.idempotence=true"
 # Well below the shortest timeout of a client, which is 30 s.
@@ -143,7 +143,7 @@ def a_node_that_keeps_returning_harms_no_client(*_):
     with Site() as site:
         site.start()
         site.run_all()
-        site.run("java-producer", JAVA["java-4.3.1"], "producer", "orders")
+        site.run("java-producer", JAVA["java-4.4.0"], "producer", "orders")
         site.freeze(4.5, 3.5, 6, 2)
 
 
@@ -193,7 +193,7 @@ def a_java_producer_recovers_by_a_rebootstrap_through_a_live_node(*_):
     with Site() as site:
         site.start("rebootstrap")
         alive = next(node.kafka for node in site.cluster.nodes if node is not site.victim)
-        site.run("java-producer", JAVA["java-4.3.1"], "producer", "orders", servers=alive)
+        site.run("java-producer", JAVA["java-4.4.0"], "producer", "orders", servers=alive)
         site.run("consumer", PYTHON, "consumer", "orders")
         assert site.freeze(None)["java-producer"] < STALL_SECONDS_MAX
 

@@ -5,7 +5,7 @@
   <artifactId>clients</artifactId>
   <version>1</version>
   <properties>
-    <kafka>4.3.1</kafka>
+    <kafka>4.4.0</kafka>
   </properties>
   <dependencies>
     <dependency>

@@ -46,7 +46,7 @@ def acls_apply_on_all_four_protocols_through_a_killed_leader(*_):
 def java_kcat_and_franz_go_continue_through_a_new_key_and_a_killed_leader(*_):
     with Company() as site:
         site.start("session_lifetime_ms=3s")
-        settings, jars = site.realm.path / "java.properties", CLIENTS / "java-4.3.1"
+        settings, jars = site.realm.path / "java.properties", CLIENTS / "java-4.4.0"
         pairs = site.java_settings("SASL_SSL").items()
         settings.write_text("\n".join(f"{key}={value}".replace("\n", "\\n") for key, value in pairs))
         java = ["java", "-XX:TieredStopAtLevel=1", f"-Djava.security.krb5.conf={site.realm.config}", "-cp", f"{jars}:{jars}/*"]

@@ -25,7 +25,7 @@ def passes(cluster: Cluster, test: str) -> None:
         script.write_text(f'#!/bin/sh\nexec {shlex.join(tool)} "$@"\n')
         script.chmod(0o755)
         environment = os.environ | {"TESTS": test, "KAFKA_PATH": str(directory), "BROKERS": cluster.kafka}
-        environment |= {"TEST_KAFKA_VERSION": "4.3.1", "LD_LIBRARY_PATH": f"{TESTS}/src:{TESTS}/src-cpp"}
+        environment |= {"TEST_KAFKA_VERSION": "4.4.0", "LD_LIBRARY_PATH": f"{TESTS}/src:{TESTS}/src-cpp"}
         command = [f"{TESTS}/tests/test-runner", "-p1"]
         result = subprocess.run(
             command, cwd=directory, env=environment, capture_output=True, text=True, timeout=TEST_SECONDS, check=False

@@ -1,4 +1,4 @@
-"""Moves from Kafka 4.3.1 and 3.9.1 to three nodes, under load and with kills on both sides. Real applications then continue."""
+"""Moves from Kafka 4.4.0 and 3.9.1 to three nodes, under load and with kills on both sides. Real applications then continue."""
 
 import itertools
 import signal
@@ -130,7 +130,7 @@ def copies_everything(version):
 
 
 def kafka_4_is_copied_batch_by_batch(*_):
-    copies_everything("4.3.1")
+    copies_everything("4.4.0")
 
 
 def kafka_3_is_copied_batch_by_batch(*_):
@@ -138,7 +138,7 @@ def kafka_3_is_copied_batch_by_batch(*_):
 
 
 def three_brokers_are_copied_beyond_the_loss_of_the_only_named_one(*_):
-    with sites("4.3.1", 3) as (broker, source, cluster), ThreadPoolExecutor(1) as thread:
+    with sites("4.4.0", 3) as (broker, source, cluster), ThreadPoolExecutor(1) as thread:
         done(source.admin.create_topics([NewTopic(topic, 3, 3) for topic in ("codecs", "aborts")]))
         with source.consumer("billing") as consumer:
             consumer.commit(offsets=[TopicPartition("codecs", 0, 0)], asynchronous=False)
@@ -195,7 +195,7 @@ class Applications:
 
 
 def applications_continue_where_they_stopped(_, node):
-    with sites("4.3.1") as (broker, source, cluster), scratch_directory() as directory:
+    with sites("4.4.0") as (broker, source, cluster), scratch_directory() as directory:
         applications = Applications(directory)
         for topic in "streams-in", "streams-out", "lossy", "recreated":
             source.create(topic, 2)

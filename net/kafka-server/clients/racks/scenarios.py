@@ -17,7 +17,7 @@ from programs import becomes
 
 CLIENTS, PARTITIONS = os.environ["CLIENTS"], 4
 CONSUMERS = {
-    "java": ["java", "-cp", f"{CLIENTS}/java-4.3.1:{CLIENTS}/java-4.3.1/*", "RackConsumer"],
+    "java": ["java", "-cp", f"{CLIENTS}/java-4.4.0:{CLIENTS}/java-4.4.0/*", "RackConsumer"],
     "librdkafka": [sys.executable, Path(__file__).with_name("consumer.py")],
     "franz-go": [f"{CLIENTS}/racks"],
 }

@@ -14,7 +14,7 @@ from node import FLUMEN, HOST, Cluster, soon
 from security.secured import Secured, SecurityFiles, run_flumen
 
 MANUAL = Path(__file__).parents[4] / "docs/reference/certificates.md"
-JAVA = Path(os.environ["CLIENTS"]) / "java-4.3.1"
+JAVA = Path(os.environ["CLIENTS"]) / "java-4.4.0"
 
 
 class Site(ExitStack):

@@ -17,7 +17,7 @@ from node import FLUMEN, Cluster, Node, soon
 from programs import becomes, records
 
 CLIENTS = os.environ["CLIENTS"]
-JARS = f"{CLIENTS}/java-4.3.1"
+JARS = f"{CLIENTS}/java-4.4.0"
 COMMANDS = {
     "java": ["java", "-XX:TieredStopAtLevel=1", "-Xmx256m", "-cp", f"{JARS}:{JARS}/*", "Sharer"],
     "franz-go": [f"{CLIENTS}/sharer"],

@@ -1,8 +1,8 @@
 """How often each word was in a log, and the mean of each metric by the minute: from topic to topic, for as long as it
 runs. rsyslog fills "log" with lines, and collectd "metrics" with JSON. Stopped or killed, it goes on where it was.
 
-    pip install pyspark==4.2.0
-    spark-submit --packages org.apache.spark:spark-sql-kafka-0-10_2.13:4.2.0 streams.py localhost:9092 checkpoints
+    pip install pyspark==4.3.0
+    spark-submit --packages org.apache.spark:spark-sql-kafka-0-10_2.13:4.3.0 streams.py localhost:9092 checkpoints
 """
 
 import sys

@@ -5,7 +5,7 @@
   <artifactId>word-count</artifactId>
   <version>1</version>
   <properties>
-    <storm>2.8.3</storm>
+    <storm>2.8.4</storm>
   </properties>
   <dependencies>
     <dependency>
@@ -26,7 +26,7 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-clients</artifactId>
-      <version>4.1.0</version>
+      <version>4.4.0</version>
     </dependency>
   </dependencies>
 </project>

@@ -98,7 +98,7 @@ def lines_of(command, meanwhile):
 
 
 def read_with_java(cluster, since=0, meanwhile=lambda: None):
-    jars = f"{os.environ['CLIENTS']}/java-4.3.1"
+    jars = f"{os.environ['CLIENTS']}/java-4.4.0"
     command = ["java", "-cp", f"{jars}:{jars}/*", "ReadAll", cluster.kafka, "history", str(since)]
     return sorted(tuple(map(int, line.split())) for line in lines_of(command, meanwhile))
 

@@ -27,7 +27,7 @@ def java(jars: str, main: str) -> list[str]:
     return ["java", *JVM_OPTIONS, "-cp", f"{CLIENTS / jars}:{CLIENTS / jars}/*", main]
 
 
-PROGRAMS = {f"java-{version}": java(f"java-{version}", "Transact") for version in ("4.3.1", "3.9.1", "2.8.2")}
+PROGRAMS = {f"java-{version}": java(f"java-{version}", "Transact") for version in ("4.4.0", "3.9.1", "2.8.2")}
 PROGRAMS |= {name: [sys.executable, f"{HERE}/python_clients.py"] for name in ("confluent-kafka", "kafka-python", "aiokafka")}
 PROGRAMS |= {name: [f"{CLIENTS}/transactional"] for name in ("franz-go", "sarama")}
 PROGRAMS |= {name: ["node", f"{HERE}/transact.js"] for name in ("kafkajs", "confluent-kafka-javascript")}
