@@ -167,6 +167,7 @@ impl<B: IoBackend> SharePartitions<B> {
         share: &Share,
         selection: &mut Selection,
     ) -> Result<()> {
+        let is_reserved = selection.left.resumes && self.shard.live().stored.reserve_all_fetches;
         for _ in 0..READS_MAX {
             if selection.left.records_max == 0 {
                 break;
@@ -184,6 +185,9 @@ impl<B: IoBackend> SharePartitions<B> {
                 |acquisitions, bounds, rules| {
                     let lock = share.terms.lock_ms.map_or(rules.lock, Duration::from_millis);
                     if let Some(mut jobs) = acquisitions.indexed(bounds, &Rules { lock, ..*rules }) {
+                        if is_reserved {
+                            jobs.reserve_new_locks();
+                        }
                         selection.acquire(&mut jobs, &runs);
                     }
                 },

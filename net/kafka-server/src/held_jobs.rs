@@ -14,6 +14,8 @@ const POLLS_MAX: u8 = 20;
 const POLLING_ENDS_AFTER: Duration = Duration::from_secs(5);
 /// A worker whose other connection lasts this long has not exited. It exceeds the age of the coordinator's facts.
 const OUTLIVES_AFTER: Duration = Duration::from_secs(8);
+/// A fetch that is reserved from the start needs its worker's state before an outage can hide that.
+const RESERVED_EXTENSION_AFTER: Duration = Duration::from_millis(500);
 
 /// The state of a session's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +42,8 @@ pub(crate) struct HeldJobs {
     pub(crate) pause_max: Duration,
     /// The longest time for which the worker has held earlier jobs without polling, and stayed in its group.
     pub(crate) survived: Duration,
+    /// `reserve_all_fetches` was set when it got them.
+    pub(crate) is_always_reserved: bool,
     pub(crate) link: Link,
     pub(crate) observed: Observed,
 }
@@ -77,6 +81,15 @@ impl HeldJobs {
             needs_ms: self.sent_at.plus(self.time_max).since(now).as_millis() as u64,
             departure: None,
         }
+    }
+
+    /// The time for which the new locks need no extension.
+    pub(crate) fn first_extension_after(&self) -> Duration {
+        if self.is_always_reserved { RESERVED_EXTENSION_AFTER } else { self.lock / 2 }
+    }
+
+    fn is_in_long_fetch(&self) -> bool {
+        self.is_always_reserved || self.observed.is_in_long_fetch
     }
 
     pub(crate) fn record_poll(&mut self, now: Mono) {
@@ -119,7 +132,7 @@ impl HeldJobs {
     /// The time that the next leader must grant even if it cannot reach the worker.
     pub(crate) fn reserved(&self) -> Duration {
         let has_probably_exited = self.link == Link::Broken && self.observed.may_be_dead;
-        let is_needed = (self.observed.is_in_long_fetch || self.has_left()) && !has_probably_exited;
+        let is_needed = (self.is_in_long_fetch() || self.has_left()) && !has_probably_exited;
         if is_needed { self.time_to_run() } else { Duration::ZERO }
     }
 
@@ -195,10 +208,11 @@ impl HeldJobs {
         if sends_heartbeats {
             self.record_life(Duration::from_millis(status.silent_ms), now);
         }
+        let is_in_long_fetch = self.is_in_long_fetch();
         let observed = &mut self.observed;
         let is_outage = outage.began_ms_ago.is_some();
         if is_outage {
-            observed.may_have_left |= observed.is_in_long_fetch && !observed.may_be_dead;
+            observed.may_have_left |= is_in_long_fetch && !observed.may_be_dead;
         } else {
             let may_have_exited =
                 self.link == Link::Broken && now.since(observed.disconnected_at) <= OUTLIVES_AFTER;
@@ -267,6 +281,7 @@ mod tests {
             time_max: 16 * lock,
             pause_max: TIME_FOR_JOBS_MAX,
             survived: Duration::ZERO,
+            is_always_reserved: false,
             link: Link::Open,
             observed: Observed::default(),
         };

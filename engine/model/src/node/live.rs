@@ -44,6 +44,8 @@ pub struct StoredSettings {
     pub follower_fetch: bool,
     /// The Kafka clients whose connections the nodes close after another node's machine has died.
     pub client_failover: ClientFailover,
+    /// Ordered queues reserve the locks of every Kafka fetch, not only those of a long one.
+    pub reserve_all_fetches: bool,
 }
 
 /// The values of `client_failover`. Each includes the ones before it.
@@ -168,7 +170,7 @@ macro_rules! live {
 const RATE: LiveType = LiveType::Size(1 << 20);
 
 /// All live settings.
-pub static LIVE_SETTINGS: [LiveSetting; 23] = [
+pub static LIVE_SETTINGS: [LiveSetting; 24] = [
     live!(LOG_LEVEL, LiveType::Level, log_level),
     live!("auto_balance", LiveType::Switch, limits.auto_balance),
     LiveSetting {
@@ -198,6 +200,8 @@ pub static LIVE_SETTINGS: [LiveSetting; 23] = [
     live!(METADATA_VOTERS, LiveType::Voters, stored.metadata_voters)
         .stored(LiveScope::Cluster, Feature::FiveReplicas),
     live!("client_failover", LiveType::Choice(&ClientFailover::NAMES), stored.client_failover)
+        .stored(LiveScope::Cluster, Feature::TermIds),
+    live!("reserve_all_fetches", LiveType::Switch, stored.reserve_all_fetches)
         .stored(LiveScope::Cluster, Feature::TermIds),
     live!(MAINTENANCE, LiveType::Switch, stored.maintenance)
         .stored(LiveScope::Node, Feature::LeaderPlacement),

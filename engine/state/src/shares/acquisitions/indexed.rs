@@ -105,6 +105,7 @@ impl Acquisitions {
             inherited: &mut self.inherited,
             extended: &self.extended,
             resumed: None,
+            reservation: Reservation::default(),
             delayed_from,
             bounds,
             rules,
@@ -200,6 +201,8 @@ pub struct IndexedJobs<'a> {
     extended: &'a [Holder],
     /// The member whose inherited jobs take the place of the ready ones.
     resumed: Option<Holder>,
+    /// The reservation that new locks start with.
+    reservation: Reservation,
     /// The first record that `queue.delay.ms` holds, or the end of the log.
     delayed_from: Offset,
     bounds: &'a PartitionBounds,
@@ -314,6 +317,13 @@ impl IndexedJobs<'_> {
         self.resumed = member.filter(|member| self.can_resume(*member));
     }
 
+    /// Reserves an ordered queue's new locks from the start, so that no outage can come before their reservation.
+    pub fn reserve_new_locks(&mut self) {
+        if self.index.order.by_key {
+            self.reservation = Reservation::for_full_fetch(self.rules.lock);
+        }
+    }
+
     /// Whether [`Self::resume`] has a job for a member.
     pub fn can_resume(&self, member: Holder) -> bool {
         self.inherited_by(member).next().is_some()
@@ -413,7 +423,7 @@ impl IndexedJobs<'_> {
                     deliveries,
                     is_disconnected: false,
                     busy_until: Mono(0),
-                    reservation: Reservation::default(),
+                    reservation: self.reservation,
                 },
             );
         }

@@ -77,6 +77,13 @@ impl Reservation {
         }
     }
 
+    /// The reservation of a new lock, whose leader cannot know the size of the whole fetch.
+    pub(super) fn for_full_fetch(lock: Duration) -> Reservation {
+        let mut reservation = Reservation::default();
+        reservation.update(time_for_full_fetch(lock));
+        reservation
+    }
+
     /// The holder of the replicated lock.
     pub(super) fn encode(self, holder: Holder) -> Holder {
         let (tag, seconds) = match (self.seconds, self.inherited_at) {

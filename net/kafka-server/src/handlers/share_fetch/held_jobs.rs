@@ -34,11 +34,13 @@ pub(super) fn keep<B: IoBackend>(
         time_max: session.pace.time_for_jobs(lock, brokers_in_parallel(context, &request.group)),
         pause_max: if limits_pauses { HELD_MAX } else { TIME_FOR_JOBS_MAX },
         survived: session.survived,
+        is_always_reserved: context.shard().live().stored.reserve_all_fetches,
         link: Link::Open,
         observed: Observed::default(),
     };
     session.held = Some(jobs.clone());
-    context.server.lock_keeper.keep(session.holder.connection, jobs, lock / 2);
+    let safe_for = jobs.first_extension_after();
+    context.server.lock_keeper.keep(session.holder.connection, jobs, safe_for);
 }
 
 /// The session fetches, or renews a job.

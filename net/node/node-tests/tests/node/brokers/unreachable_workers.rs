@@ -6,7 +6,7 @@ use crate::brokers::fixture::{SECOND, Three, on_three, others};
 use crate::share_groups::fixture::{Member, TOPIC};
 use flumen_io::IoBackend;
 use flumen_wire::StatusRequest;
-use flumen_wire::node::ReleaseJobsRequest;
+use flumen_wire::node::{ChangeSettingsRequest, ReleaseJobsRequest};
 
 async fn leader(three: &Three, survivor: i32) -> i32 {
     three.metadata(survivor, &[TOPIC]).await.unwrap().leaders()[0]
@@ -35,6 +35,59 @@ async fn restart(three: &Three, node: i32) {
     three.kill(node);
     three.backend.sleep(SECOND).await;
     three.start(node);
+}
+
+async fn reserve_all_fetches(three: &Three) {
+    let set = vec![("reserve_all_fetches".to_owned(), "true".to_owned())];
+    let request = ChangeSettingsRequest { node: None, set, unset: Vec::new() };
+    let client = three.worker_client(three.controller().await, 0).await;
+    client.call_node(&request).await.unwrap();
+    three.backend.sleep(SECOND).await;
+}
+
+#[test]
+fn with_all_fetches_reserved_a_member_keeps_its_jobs_however_early_a_restart_ends_its_heartbeats() {
+    for (victim, seconds) in (1..=3).flat_map(|victim| [0, 2, 7].map(|seconds| (victim, seconds))) {
+        on_three(31, move |three| async move {
+            reserve_all_fetches(&three).await;
+            let session = busy_member(&three).await;
+            let member = session.session_for(three.client(victim).await, 0);
+            stay_in_group(&three, &member, seconds).await;
+            restart(&three, victim).await;
+            three.backend.sleep(150 * SECOND).await;
+            assert!(!has_free_job(&three, victim).await, "node {victim} after {seconds} s");
+        });
+    }
+}
+
+#[test]
+fn with_all_fetches_reserved_a_member_keeps_its_jobs_through_an_outage_of_all_nodes() {
+    on_three(31, move |three| async move {
+        reserve_all_fetches(&three).await;
+        let _member = busy_member(&three).await;
+        (1..=3).for_each(|node| three.kill(node));
+        three.backend.sleep(300 * SECOND).await;
+        (1..=3).for_each(|node| three.start(node));
+        three.backend.sleep(100 * SECOND).await;
+        assert!(!has_free_job(&three, 1).await);
+        assert!(reports(&three, 1, "unreachable_workers").await);
+        assert_eq!(release(&three, 1, false).await, 16);
+        assert!(has_free_job(&three, 1).await);
+    });
+}
+
+#[test]
+fn with_all_fetches_reserved_a_member_that_dies_or_freezes_without_an_outage_loses_its_jobs() {
+    for is_killed in [true, false] {
+        on_three(31, move |three| async move {
+            reserve_all_fetches(&three).await;
+            three.backend.sleep(15 * SECOND).await;
+            let member = busy_member(&three).await;
+            let _frozen = (!is_killed).then_some(member);
+            three.backend.sleep(if is_killed { 7 } else { 12 } * SECOND).await;
+            assert!(has_free_job(&three, 1).await, "killed: {is_killed}");
+        });
+    }
 }
 
 #[test]
