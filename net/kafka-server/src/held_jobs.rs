@@ -33,6 +33,7 @@ pub(crate) struct HeldJobs {
     pub(crate) group: String,
     pub(crate) member: String,
     pub(crate) peer: SocketAddr,
+    pub(crate) is_java: bool,
     pub(crate) partitions: BTreeSet<(ShardId, RaftGroupId)>,
     pub(crate) sent_at: Mono,
     pub(crate) lock: Duration,
@@ -101,6 +102,16 @@ impl HeldJobs {
     /// Whether the worker has renewed these jobs, buffered them behind one that it renews, or dropped them.
     fn has_kept_polling(&self) -> bool {
         self.observed.polls >= POLLS_MAX
+    }
+
+    fn is_still_polling(&self, now: Mono) -> bool {
+        self.has_kept_polling() && now.since(self.observed.polled_at) < POLLING_ENDS_AFTER
+    }
+
+    /// Whether the jobs that the worker has not renewed are in its client's buffer. Java's consumer does not poll
+    /// before its application has acknowledged or renewed every job that it has got.
+    pub(crate) fn is_buffering(&self, now: Mono) -> bool {
+        self.is_java && self.is_still_polling(now)
     }
 
     pub(crate) fn has_left(&self) -> bool {
@@ -249,12 +260,11 @@ impl HeldJobs {
 
     /// The longest time from a job's delivery, or from the end of the worker's renewals, to the end of its lock.
     pub(crate) fn held_max(&self, partition: RaftGroupId, now: Mono) -> Duration {
-        let Observed { state, polled_at, .. } = &self.observed;
         let needed = self.pause(partition, now) + self.time_to_run();
-        if self.has_kept_polling() && now.since(*polled_at) < POLLING_ENDS_AFTER {
+        if self.is_still_polling(now) {
             // Unless it renews a job, it has dropped these. The limit leaves time to notice that the polls end.
             self.time_to_run().min(2 * self.lock.max(POLLING_ENDS_AFTER))
-        } else if self.link != Link::Open && state.lacks(partition) {
+        } else if self.link != Link::Open && self.observed.state.lacks(partition) {
             // It will never request them again.
             needed.min(TIME_FOR_JOBS_MAX)
         } else {
@@ -275,6 +285,7 @@ mod tests {
             group: "jobs".into(),
             member: "a".into(),
             peer: ([127, 0, 0, 1], 1).into(),
+            is_java: false,
             partitions: BTreeSet::new(),
             sent_at: Mono(0),
             lock,

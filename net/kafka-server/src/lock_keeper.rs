@@ -119,6 +119,7 @@ impl<B: IoBackend> LockKeeper<B> {
                 expected_ms: jobs.expected().as_millis() as u64,
                 contact: jobs.contact(),
                 reserved_ms: if by.is_zero() { 0 } else { jobs.reserved().as_millis() as u64 },
+                is_buffering: jobs.is_buffering(self.backend.now()),
             };
             let result = self.router.call(shard, request).await;
             holds_locks |= result == Ok(true);
@@ -201,6 +202,14 @@ impl Kept {
                 %peer,
                 "the locks of a live Kafka worker have expired, so it may run their jobs after later ones; \
                  raise queue.lock.ms above its longest job, and its max.poll.interval.ms above its longest pause"
+            );
+        } else if self.jobs.is_buffering(now) {
+            tracing::warn!(
+                queue = ?group,
+                ?member,
+                %peer,
+                "a Java worker has kept fetching without acknowledging its jobs, so they are delivered again; if \
+                 its poll() returns no records, restart it and replace commitSync() with commitAsync()"
             );
         }
     }

@@ -129,6 +129,16 @@ pub struct Counts {
     pub dead: u64,
 }
 
+/// What the leader knows of an acquired job inside its worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Unknown,
+    /// Its Java client keeps polling without renewing it, so the application has not got it.
+    Buffered,
+    /// Its Kafka worker has renewed it, and so has started it.
+    Renewed,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Slot {
     Free {
@@ -146,6 +156,7 @@ enum Slot {
         is_disconnected: bool,
         /// Until this time, the job may be running in a Java worker that renews it, or wait in its buffer.
         busy_until: Mono,
+        progress: Progress,
         reservation: Reservation,
     },
     /// This state is being committed.
@@ -403,6 +414,7 @@ impl Acquisitions {
                         deliveries,
                         is_disconnected: false,
                         busy_until: Mono(0),
+                        progress: Progress::Unknown,
                         reservation: Reservation::default(),
                     },
                 );
@@ -467,7 +479,14 @@ impl Acquisitions {
                 match (*slot, ack_type) {
                     (
                         Slot::Acquired {
-                            holder, since, lock, deliveries, busy_until, mut reservation, ..
+                            holder,
+                            since,
+                            lock,
+                            deliveries,
+                            busy_until,
+                            progress,
+                            mut reservation,
+                            ..
                         },
                         AcknowledgeType::Renew,
                     ) if holder.member == member => {
@@ -483,6 +502,7 @@ impl Acquisitions {
                                 deliveries,
                                 is_disconnected: false,
                                 busy_until,
+                                progress,
                                 reservation,
                             },
                         ));
@@ -530,9 +550,14 @@ impl Acquisitions {
             Slot::Acquired { holder, deliveries, .. } if ended == Some(holder.connection) => {
                 Some((range.clone(), state(AcknowledgeType::Release(Some(0)), deliveries, rules, now.wall)))
             }
-            Slot::Acquired { until, deliveries, is_disconnected, .. } if until <= now.mono => {
-                // After a disconnect, the grace period has been the delay.
-                let release = AcknowledgeType::Release(is_disconnected.then_some(0));
+            Slot::Acquired { until, deliveries, is_disconnected, progress, .. } if until <= now.mono => {
+                let release = match progress {
+                    // The grace period has been the delay.
+                    _ if is_disconnected => AcknowledgeType::Release(Some(0)),
+                    // Otherwise a stuck client would turn jobs that have never run into dead letters.
+                    Progress::Buffered => AcknowledgeType::Return,
+                    Progress::Unknown | Progress::Renewed => AcknowledgeType::Release(None),
+                };
                 Some((range.clone(), state(release, deliveries, rules, now.wall)))
             }
             _ => None,

@@ -71,6 +71,8 @@ pub struct ExtendLocks {
     pub contact: Contact,
     /// The time that a long fetch may need after the next leader has lost the contact; 0 for any other.
     pub reserved_ms: u64,
+    /// The worker's client keeps the jobs that it does not renew from its application.
+    pub is_buffering: bool,
 }
 
 /// Says that a Java worker of an ordered queue renews a job, and so cannot reach the jobs in its buffer.

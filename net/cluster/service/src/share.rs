@@ -127,6 +127,7 @@ impl<B: IoBackend> ShardService<B> {
             expected: Duration::from_millis(request.expected_ms),
             contact: request.contact,
             reserved: Duration::from_millis(request.reserved_ms),
+            is_buffering: request.is_buffering,
         };
         self.shard.jobs().shares.extend_locks(&partition, request.connection, extension)
     }

@@ -8,8 +8,8 @@ use super::locks::{extended_for, running_below};
 use super::redelivery::may_send_again;
 use super::reservations::Reservation;
 use super::{
-    ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, InheritedLocks, PartitionBounds, Slot,
-    not_acquired,
+    ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, InheritedLocks, PartitionBounds, Progress,
+    Slot, not_acquired,
 };
 use crate::offset_gaps::OffsetGaps;
 use crate::shares::job_index::{JobIndex, Phase};
@@ -423,6 +423,7 @@ impl IndexedJobs<'_> {
                     deliveries,
                     is_disconnected: false,
                     busy_until: Mono(0),
+                    progress: Progress::Unknown,
                     reservation: self.reservation,
                 },
             );

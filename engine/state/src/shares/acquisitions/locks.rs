@@ -3,7 +3,7 @@
 
 use super::reservations::{Contact, Reservation, time_for_full_fetch};
 use super::worker_risks::WorkerRisks;
-use super::{AT_ONCE, Acquired, Acquisitions, HELD_MAX, Holder, Member, Slot, not_acquired};
+use super::{AT_ONCE, Acquired, Acquisitions, HELD_MAX, Holder, Member, Progress, Slot, not_acquired};
 use crate::groups::Now;
 use crate::shares::{Ledger, OffsetRanges, RecordState};
 use flumen_model::{Mono, Offset, Result};
@@ -52,6 +52,8 @@ pub struct LockExtension {
     pub contact: Contact,
     /// The time that a long fetch may need after the next leader has lost the contact; zero for any other.
     pub reserved: Duration,
+    /// The worker's client keeps the jobs that it does not renew from its application.
+    pub is_buffering: bool,
 }
 
 /// The locks that a connection holds, other than inherited ones.
@@ -95,6 +97,7 @@ impl InheritedLocks {
                         deliveries,
                         is_disconnected: false,
                         busy_until: Mono(0),
+                        progress: Progress::Unknown,
                         reservation: Reservation::of(holder),
                     },
                 );
@@ -226,13 +229,21 @@ impl Acquisitions {
     /// `by` ends a grace period after the worker's last heartbeat. While the connection is open, that heartbeat
     /// counts as a renewal instead, so a delay of the next ones does not end the locks.
     pub fn extend_locks(&mut self, connection: u64, now: Mono, extension: LockExtension) -> HeldLocks {
-        let LockExtension { by, held_max, expected, contact, reserved } = extension;
+        let LockExtension { by, held_max, expected, contact, reserved, is_buffering } = extension;
         let mut extended = Vec::new();
         let mut owner = None;
         let mut held = HeldLocks::None;
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
             if let Slot::Acquired {
-                holder, since, until, lock, is_disconnected, busy_until, reservation, ..
+                holder,
+                since,
+                until,
+                lock,
+                is_disconnected,
+                busy_until,
+                progress,
+                reservation,
+                ..
             } = &mut slot
                 && holder.connection == connection
                 && !self.inherited.contains(range.start)
@@ -243,6 +254,9 @@ impl Acquisitions {
                 let start = (*since).max(*busy_until);
                 let to = to.min(start.plus(held_max.max(*lock))).min(since.plus(HELD_MAX));
                 self.recent_risks.extend(until, to, (start, *lock), now);
+                if *progress != Progress::Renewed {
+                    *progress = if is_buffering { Progress::Buffered } else { Progress::Unknown };
+                }
                 reservation.contact = contact;
                 if reservation.update(reserved) {
                     self.changed_reservations.insert(range.clone());
@@ -290,6 +304,14 @@ impl Acquisitions {
     /// Notes that a Kafka worker has renewed these jobs, and so still has them.
     pub fn confirm_jobs(&mut self, range: &Range<Offset>) {
         self.inherited.confirm(range);
+        let mut renewed = Vec::new();
+        for (held, mut slot) in self.slots.overlapping(range).map(|(held, slot)| (held, *slot)) {
+            if let Slot::Acquired { progress, .. } = &mut slot {
+                *progress = Progress::Renewed;
+                renewed.push((held.start.max(range.start)..held.end.min(range.end), slot));
+            }
+        }
+        self.slots.extend(renewed);
     }
 
     /// Treats a Kafka worker's locks in an ordered queue as inherited, so that it gets the jobs again. Its client

@@ -186,7 +186,7 @@ structs! {
     Acknowledge { raft_group member acknowledgements }
     LeaveQueue { raft_group connection }
     CloseShareSession { raft_group connection }
-    ExtendLocks { raft_group connection by_ms held_ms_max expected_ms contact reserved_ms }
+    ExtendLocks { raft_group connection by_ms held_ms_max expected_ms contact reserved_ms is_buffering }
     AnnounceRenewal { share member raft_groups age_ms valid_ms }
     DescribeDelivery { raft_group offset }
     ReleaseUnreachable { raft_group with_departed }

@@ -28,6 +28,7 @@ pub(super) fn keep<B: IoBackend>(
         group: request.group.clone(),
         member: request.member.clone(),
         peer: context.peer,
+        is_java: is_java_client(context),
         partitions: session.acquired_from.clone(),
         sent_at: context.server.backend().now(),
         lock,

@@ -51,11 +51,38 @@ fn a_member_that_holds_a_job_leaves_the_next_ones_to_other_members() {
 }
 
 #[test]
-fn a_member_that_has_lost_its_lock_gets_jobs_again() {
+fn a_job_that_stays_in_the_buffer_of_a_polling_member_never_becomes_a_dead_letter() {
     on_a_node(|fixture| async move {
         let (mut member, epoch) = busy_member(&fixture).await;
-        assert_eq!(poll(&fixture, &mut member, epoch, 33).await, [(0, 0, 0, 2)]);
+        for _ in 0..7 {
+            assert_eq!(poll(&fixture, &mut member, epoch, 33).await, [(0, 0, 0, 1)]);
+        }
     });
+}
+
+#[test]
+fn a_job_that_hangs_after_a_renewal_has_been_delivered_although_its_client_keeps_fetching() {
+    on_a_node(|fixture| async move {
+        let (mut member, epoch) = busy_member(&fixture).await;
+        assert_eq!(member.acknowledge(0, 0, &[RENEW]).await, 0);
+        assert_eq!(poll(&fixture, &mut member, epoch, 45).await, [(0, 0, 0, 2)]);
+    });
+}
+
+#[test]
+fn a_job_whose_member_dies_or_freezes_after_many_renewals_has_been_delivered() {
+    for is_killed in [true, false] {
+        on_a_node(move |fixture| async move {
+            let (mut member, epoch) = busy_member(&fixture).await;
+            for _ in 0..4 {
+                assert_eq!(poll(&fixture, &mut member, epoch, 8).await, []);
+                assert_eq!(member.acknowledge(0, 0, &[RENEW]).await, 0);
+            }
+            let _frozen = (!is_killed).then_some(member);
+            fixture.sleep_ms(15_000).await;
+            assert_eq!(fixture.member(TOPIC).await.acquire(1, 0).await, [(0, 0, 0, 2)]);
+        });
+    }
 }
 
 #[test]
