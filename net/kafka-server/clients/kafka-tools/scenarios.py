@@ -46,7 +46,7 @@ def a_topic_is_made_described_widened_and_deleted(client, node):
 
 def a_configuration_is_altered_and_shown(client, node):
     client.create("tuned", 1)
-    configs = ["kafka.admin.ConfigCommand", "--entity-type", "topics", "--entity-name", "tuned"]
+    configs = ["org.apache.kafka.tools.ConfigCommand", "--entity-type", "topics", "--entity-name", "tuned"]
     tool(node, *configs, "--alter", "--add-config", "max.message.bytes=4096")
     assert "max.message.bytes=4096" in tool(node, *configs, "--describe")
     tool(node, *configs, "--alter", "--delete-config", "max.message.bytes")
@@ -73,7 +73,7 @@ def lines_go_through_the_consoles_and_groups_are_reset(client, node):
 
 
 def a_share_group_is_set_up_read_reset_and_deleted(client, node):
-    configs = ["kafka.admin.ConfigCommand", "--entity-type", "groups", "--entity-name", "crew"]
+    configs = ["org.apache.kafka.tools.ConfigCommand", "--entity-type", "groups", "--entity-name", "crew"]
     tool(node, *configs, "--alter", "--add-config", "share.auto.offset.reset=earliest")
     assert "share.auto.offset.reset=earliest" in tool(node, *configs, "--describe")
     take = [f"{TOOLS}.consumer.ConsoleShareConsumer", "--topic", "lines", "--group", "crew", "--max-messages", "100"]

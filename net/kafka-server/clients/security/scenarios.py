@@ -212,7 +212,7 @@ def kafka_configs_and_kafka_acls_manage_a_user(client, node):
 
     def configs(*arguments: str) -> str:
         user = ["--entity-type", "users", "--entity-name", "managed"]
-        return output_of(java(secured, "kafka.admin.ConfigCommand", admin, *user, *arguments))
+        return output_of(java(secured, "org.apache.kafka.tools.ConfigCommand", admin, *user, *arguments))
 
     def acls(*arguments: str) -> str:
         return output_of(java(secured, f"{TOOLS}.AclCommand", admin, "--topic", "managed", *arguments))

@@ -5,7 +5,7 @@
   <artifactId>word-count</artifactId>
   <version>1</version>
   <properties>
-    <storm>2.8.4</storm>
+    <storm>2.8.3</storm>
   </properties>
   <dependencies>
     <dependency>
