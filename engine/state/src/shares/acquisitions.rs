@@ -173,6 +173,16 @@ impl Slot {
     fn is_free(&self, now: UnixMillis) -> bool {
         matches!(self, Slot::Free { due, .. } if *due <= now)
     }
+
+    /// The slot after its worker has renewed the lock.
+    fn renewed(mut self, now: Mono) -> Slot {
+        if let Slot::Acquired { since, until, lock, is_disconnected, reservation, .. } = &mut self {
+            *until = now.plus(*lock).min(since.plus(HELD_MAX));
+            *is_disconnected = false;
+            reservation.contact = Contact::InGroup;
+        }
+        self
+    }
 }
 
 /// The leader's in-memory state of one share group in one partition.
@@ -477,35 +487,8 @@ impl Acquisitions {
             {
                 let part = known.start.max(range.start)..known.end.min(range.end);
                 match (*slot, ack_type) {
-                    (
-                        Slot::Acquired {
-                            holder,
-                            since,
-                            lock,
-                            deliveries,
-                            busy_until,
-                            progress,
-                            mut reservation,
-                            ..
-                        },
-                        AcknowledgeType::Renew,
-                    ) if holder.member == member => {
-                        let until = now.mono.plus(lock).min(since.plus(HELD_MAX));
-                        reservation.contact = Contact::InGroup;
-                        renewed.push((
-                            part,
-                            Slot::Acquired {
-                                holder,
-                                since,
-                                until,
-                                lock,
-                                deliveries,
-                                is_disconnected: false,
-                                busy_until,
-                                progress,
-                                reservation,
-                            },
-                        ));
+                    (Slot::Acquired { holder, .. }, AcknowledgeType::Renew) if holder.member == member => {
+                        renewed.push((part, slot.renewed(now.mono)));
                     }
                     (Slot::Acquired { holder, deliveries, .. }, _) if holder.member == member => {
                         // A returned record has not run, so it has shown nothing.
