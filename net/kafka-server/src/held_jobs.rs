@@ -14,7 +14,7 @@ const POLLS_MAX: u8 = 20;
 const POLLING_ENDS_AFTER: Duration = Duration::from_secs(5);
 /// A worker whose other connection lasts this long has not exited. It exceeds the age of the coordinator's facts.
 const OUTLIVES_AFTER: Duration = Duration::from_secs(8);
-/// A fetch that is reserved from the start needs its worker's state before an outage can hide that.
+/// The first extension with `reserve_all_fetches`. The node must see the worker alive before an outage begins.
 const RESERVED_EXTENSION_AFTER: Duration = Duration::from_millis(500);
 
 /// The state of a session's connection.
@@ -43,7 +43,7 @@ pub(crate) struct HeldJobs {
     pub(crate) pause_max: Duration,
     /// The longest time for which the worker has held earlier jobs without polling, and stayed in its group.
     pub(crate) survived: Duration,
-    /// `reserve_all_fetches` was set when it got them.
+    /// `reserve_all_fetches` was set when the session got the jobs.
     pub(crate) is_always_reserved: bool,
     pub(crate) link: Link,
     pub(crate) observed: Observed,

@@ -209,7 +209,7 @@ impl Kept {
                 ?member,
                 %peer,
                 "a Java worker has kept fetching without acknowledging its jobs, so they are delivered again; if \
-                 its poll() returns no records, restart it and replace commitSync() with commitAsync()"
+                 its poll() returns no records, replace commitSync() with commitAsync(), and then restart it"
             );
         }
     }

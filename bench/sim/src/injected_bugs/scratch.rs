@@ -60,7 +60,7 @@ impl Scratch {
         let from = binary.as_deref().and_then(Path::parent).filter(|folder| folder.ends_with(PROFILE_FOLDER));
         let to = self.target().join(PROFILE_FOLDER);
         let Some(from) = from.filter(|_| !to.exists()) else { return Ok(()) };
-        // Cargo keeps everything of a package in a folder with its name.
+        // Cargo keeps each package's artifacts in a folder with its name.
         let (from, to) = (from.join("build"), to.join("build"));
         fs::create_dir_all(&to).map_err(|error| failed(&to, &error))?;
         let there = fs::read_dir(&from).map_err(|error| failed(&from, &error))?;

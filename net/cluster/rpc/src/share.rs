@@ -71,7 +71,7 @@ pub struct ExtendLocks {
     pub contact: Contact,
     /// The time that a long fetch may need after the next leader has lost the contact; 0 for any other.
     pub reserved_ms: u64,
-    /// The worker's client keeps the jobs that it does not renew from its application.
+    /// The jobs that the worker has not renewed are still in its Java client's buffer.
     pub is_buffering: bool,
 }
 

@@ -52,7 +52,7 @@ pub struct LockExtension {
     pub contact: Contact,
     /// The time that a long fetch may need after the next leader has lost the contact; zero for any other.
     pub reserved: Duration,
-    /// The worker's client keeps the jobs that it does not renew from its application.
+    /// The jobs that the worker has not renewed are still in its Java client's buffer.
     pub is_buffering: bool,
 }
 
