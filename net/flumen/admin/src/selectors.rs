@@ -34,12 +34,14 @@ pub enum Time {
 }
 
 impl Time {
-    /// The absolute time, given the current time.
+    /// The absolute time, given the current time. It is never before 1970, because negative timestamps have
+    /// special meanings in a lookup.
     pub fn resolve(self, now: UnixMillis) -> UnixMillis {
-        match self {
-            Time::At(time) => time,
-            Time::Ago(millis) => UnixMillis(now.0.saturating_sub(i64::try_from(millis).unwrap_or(i64::MAX))),
-        }
+        let time = match self {
+            Time::At(time) => time.0,
+            Time::Ago(millis) => now.0.saturating_sub_unsigned(millis),
+        };
+        UnixMillis(time.max(0))
     }
 }
 

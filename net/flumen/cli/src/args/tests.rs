@@ -242,7 +242,9 @@ fn a_relative_time_never_overflows() {
     let now = UnixMillis(1_000_000);
     assert_eq!(Time::Ago(300_000).resolve(now), UnixMillis(700_000));
     assert_eq!(Time::At(UnixMillis(5)).resolve(now), UnixMillis(5));
-    assert!(Time::Ago(u64::MAX).resolve(UnixMillis(i64::MIN)).0 <= 0);
+    for before_1970 in [Time::Ago(u64::MAX), Time::At(UnixMillis(-1))] {
+        assert_eq!(before_1970.resolve(now), UnixMillis(0));
+    }
 }
 
 #[test]

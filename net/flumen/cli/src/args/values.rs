@@ -70,8 +70,8 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
 
 /// Parses the time of `--at`.
 pub fn due_time(text: &str) -> Result<flumen_model::UnixMillis, String> {
-    const HELP: &str = "must be a time such as 17:30, 'next 02:00', '2027-01-04 09:30' or \
-        2027-01-04T09:30:00Z; for a duration use --delay";
+    const HELP: &str = "must be a time such as 17:30, 'next 02:00' or '2027-01-04 09:30', optionally with a \
+        zone such as Z, +09:00 or [America/New_York]; for a duration use --delay";
     match text.trim().trim_start_matches('@').parse() {
         // A number such as 1730 would be a second in 1970, which the node refuses.
         Ok(Time::At(time)) if due_time::parse(time.0.to_string().as_bytes()).is_some() => Ok(time),
