@@ -30,6 +30,7 @@ mod setup;
 mod share_session;
 mod spares;
 mod throttle;
+mod unacknowledged;
 mod unsupported;
 mod worker_pace;
 

@@ -203,14 +203,6 @@ impl Kept {
                 "the locks of a live Kafka worker have expired, so it may run their jobs after later ones; \
                  raise queue.lock.ms above its longest job, and its max.poll.interval.ms above its longest pause"
             );
-        } else if self.jobs.is_buffering(now) {
-            tracing::warn!(
-                queue = ?group,
-                ?member,
-                %peer,
-                "a Java worker has kept fetching without acknowledging its jobs, so they are delivered again; if \
-                 its poll() returns no records, replace commitSync() with commitAsync(), and then restart it"
-            );
         }
     }
 }

@@ -4,6 +4,7 @@
 use crate::KafkaResult;
 use crate::held_jobs::HeldJobs;
 use crate::java_worker::JavaWorker;
+use crate::unacknowledged::Unacknowledged;
 use crate::worker_pace::WorkerPace;
 use flumen_engine::groups::ShareGroup;
 use flumen_engine::shares::{AcknowledgeType, Holder, Member};
@@ -59,6 +60,7 @@ pub(crate) struct ShareSession {
     pub(crate) held: Option<HeldJobs>,
     /// [`HeldJobs::survived`] for its next jobs.
     pub(crate) survived: Duration,
+    pub(crate) unacknowledged: Unacknowledged,
 }
 
 impl ShareSessions {
@@ -147,6 +149,7 @@ impl ShareSession {
             java: JavaWorker::default(),
             held: None,
             survived: Duration::ZERO,
+            unacknowledged: Unacknowledged::default(),
         }
     }
 
@@ -166,6 +169,7 @@ impl ShareSession {
 
     /// Updates the worker's pace with its acknowledgements.
     pub(crate) fn record_verdicts(&mut self, verdicts: &[(Offset, Offset, AcknowledgeType)], now: Mono) {
+        self.unacknowledged = Unacknowledged::default();
         for (first, end, verdict) in verdicts {
             match verdict {
                 AcknowledgeType::Renew => self.pace.record_renewal(),

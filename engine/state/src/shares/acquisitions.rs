@@ -139,6 +139,14 @@ enum Progress {
     Renewed,
 }
 
+impl Progress {
+    fn record_buffering(&mut self, is_buffering: bool) {
+        if *self != Progress::Renewed {
+            *self = if is_buffering { Progress::Buffered } else { Progress::Unknown };
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Slot {
     Free {
@@ -530,17 +538,18 @@ impl Acquisitions {
             Slot::Acquired { until, deliveries, .. } if self.inherited.contains(range.start) => (until
                 <= self.inherited_checked_at)
                 .then(|| (range.clone(), state(AcknowledgeType::Return, deliveries, rules, now.wall))),
+            // Otherwise a stuck client would turn jobs that have never run into dead letters.
+            Slot::Acquired { holder, until, deliveries, progress: Progress::Buffered, .. }
+                if ended == Some(holder.connection) || until <= now.mono =>
+            {
+                Some((range.clone(), state(AcknowledgeType::Return, deliveries, rules, now.wall)))
+            }
             Slot::Acquired { holder, deliveries, .. } if ended == Some(holder.connection) => {
                 Some((range.clone(), state(AcknowledgeType::Release(Some(0)), deliveries, rules, now.wall)))
             }
-            Slot::Acquired { until, deliveries, is_disconnected, progress, .. } if until <= now.mono => {
-                let release = match progress {
-                    // The grace period has been the delay.
-                    _ if is_disconnected => AcknowledgeType::Release(Some(0)),
-                    // Otherwise a stuck client would turn jobs that have never run into dead letters.
-                    Progress::Buffered => AcknowledgeType::Return,
-                    Progress::Unknown | Progress::Renewed => AcknowledgeType::Release(None),
-                };
+            Slot::Acquired { until, deliveries, is_disconnected, .. } if until <= now.mono => {
+                // The grace period has been the delay.
+                let release = AcknowledgeType::Release(is_disconnected.then_some(0));
                 Some((range.clone(), state(release, deliveries, rules, now.wall)))
             }
             _ => None,

@@ -52,6 +52,8 @@ pub struct CloseShareSession {
     pub raft_group: RaftGroupId,
     /// The session's connection.
     pub connection: u64,
+    /// As in [`ExtendLocks`].
+    pub is_buffering: bool,
 }
 
 /// Extends a share session's locks in an ordered queue. The response is whether the session holds any.

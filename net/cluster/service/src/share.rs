@@ -116,7 +116,11 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn close_share_session(self: Rc<Self>, request: CloseShareSession) -> Result<()> {
         let partition = self.partition(request.raft_group, None)?;
-        self.shard.jobs().shares.leave_queue(&partition, request.connection, false).await
+        let shares = &self.shard.jobs().shares;
+        if request.is_buffering {
+            shares.mark_buffered(&partition, request.connection)?;
+        }
+        shares.leave_queue(&partition, request.connection, false).await
     }
 
     pub(crate) async fn extend_locks(self: Rc<Self>, request: ExtendLocks) -> Result<bool> {

@@ -178,9 +178,10 @@ fn release<B: IoBackend>(
 
 /// Releases the records of a member that says it has finished.
 async fn close_share_session<B: IoBackend>(context: &RequestContext<B>, mut session: ShareSession) {
+    let is_buffering = held_jobs::is_buffering(context, &session);
     held_jobs::forget(context, &mut session);
     for (shard, raft_group) in session.acquired_from {
-        let close = CloseShareSession { raft_group, connection: session.holder.connection };
+        let close = CloseShareSession { raft_group, connection: session.holder.connection, is_buffering };
         // If this request fails, the acquisition locks expire soon anyway.
         let _ = context.router().call(shard, close).await;
     }
@@ -321,6 +322,9 @@ async fn acquire<B: IoBackend>(
         java::record_sent(context, session, &found.acquired, &names);
     }
     add_to_reply(context, session, found, &names, reply);
+    if has_jobs {
+        java::log_if_stuck(context, request, session);
+    }
     if is_ordered && has_jobs {
         held_jobs::keep(context, request, session);
     }

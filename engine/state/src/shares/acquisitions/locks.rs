@@ -224,6 +224,20 @@ impl Acquisitions {
         self.slots.extend(shortened);
     }
 
+    /// Notes that the jobs which a connection has not renewed are still in its Java client's buffer.
+    pub fn mark_buffered(&mut self, connection: u64) {
+        let mut buffered = Vec::new();
+        for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
+            if let Slot::Acquired { holder, progress, .. } = &mut slot
+                && holder.connection == connection
+            {
+                progress.record_buffering(true);
+                buffered.push((range.clone(), slot));
+            }
+        }
+        self.slots.extend(buffered);
+    }
+
     /// Extends a connection's locks, other than inherited ones.
     ///
     /// `by` ends a grace period after the worker's last heartbeat. While the connection is open, that heartbeat
@@ -254,9 +268,7 @@ impl Acquisitions {
                 let start = (*since).max(*busy_until);
                 let to = to.min(start.plus(held_max.max(*lock))).min(since.plus(HELD_MAX));
                 self.recent_risks.extend(until, to, (start, *lock), now);
-                if *progress != Progress::Renewed {
-                    *progress = if is_buffering { Progress::Buffered } else { Progress::Unknown };
-                }
+                progress.record_buffering(is_buffering);
                 reservation.contact = contact;
                 if reservation.update(reserved) {
                     self.changed_reservations.insert(range.clone());

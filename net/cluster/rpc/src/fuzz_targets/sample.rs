@@ -185,7 +185,7 @@ structs! {
     AcquiredRecords { raft_group acquired records }
     Acknowledge { raft_group member acknowledgements }
     LeaveQueue { raft_group connection }
-    CloseShareSession { raft_group connection }
+    CloseShareSession { raft_group connection is_buffering }
     ExtendLocks { raft_group connection by_ms held_ms_max expected_ms contact reserved_ms is_buffering }
     AnnounceRenewal { share member raft_groups age_ms valid_ms }
     DescribeDelivery { raft_group offset }

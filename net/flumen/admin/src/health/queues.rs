@@ -37,7 +37,8 @@ pub(super) fn warnings(shards: &[&Value]) -> BTreeSet<String> {
             format!(
                 "locks keep expiring in {queue}/{partition}, or Kafka workers keep exceeding them, so a job can run \
                  again after the next one with its key; raise queue.lock.ms above the longest job or pause \
-                 between polls, or find the worker that keeps failing"
+                 between polls, or find the worker that keeps failing. The nodes log a Java worker that is stuck \
+                 with \"acknowledges none\""
             )
         }));
         warnings.extend(list("long_fetches").next().map(|partition| {

@@ -51,6 +51,14 @@ pub(super) fn record_poll<B: IoBackend>(context: &RequestContext<B>, session: &S
     }
 }
 
+/// See [`HeldJobs::is_buffering`].
+pub(super) fn is_buffering<B: IoBackend>(context: &RequestContext<B>, session: &ShareSession) -> bool {
+    let mut is_buffering = false;
+    let keeper = &context.server.lock_keeper;
+    keeper.record(session.holder.connection, |jobs, now| is_buffering = jobs.is_buffering(now));
+    is_buffering
+}
+
 /// The session has no more jobs.
 pub(super) fn forget<B: IoBackend>(context: &RequestContext<B>, session: &mut ShareSession) {
     if session.held.take().is_some()

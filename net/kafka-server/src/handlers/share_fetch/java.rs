@@ -1,4 +1,5 @@
-//! The steps of a share session that apply only to a [`JavaWorker`] of an ordered queue.
+//! The steps of a share session that apply only to Java's share consumer, most of them to a [`JavaWorker`] of an
+//! ordered queue.
 //!
 //! [`JavaWorker`]: crate::java_worker::JavaWorker
 
@@ -8,7 +9,7 @@ use crate::java_worker::Renewal;
 use crate::share_session::ShareSession;
 use flumen_engine::shares::Holder;
 use flumen_io::IoBackend;
-use flumen_kafka::share::SharePartition;
+use flumen_kafka::share::{SharePartition, ShareRequest};
 use flumen_model::RaftGroupId;
 use flumen_rpc::{AcquiredRecords, AnnounceRenewal};
 use std::collections::BTreeMap;
@@ -40,6 +41,25 @@ pub(super) fn record_sent<B: IoBackend>(
         for jobs in &records.acquired {
             session.java.record_sent(partitions[&records.raft_group], jobs.first..jobs.end, now);
         }
+    }
+}
+
+/// Notes that the session has got records, and logs a worker that uses up their deliveries or stalls their keys.
+pub(super) fn log_if_stuck<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: &ShareRequest,
+    session: &mut ShareSession,
+) {
+    let has_become_stuck = session.unacknowledged.record_sent(session.lock(), context.server.backend().now());
+    if has_become_stuck && is_java_client(context) {
+        tracing::warn!(
+            group = ?request.group,
+            member = ?request.member,
+            peer = %context.peer,
+            "a Java worker keeps fetching jobs but acknowledges none, so their locks expire; if its poll() returns \
+             no records, replace commitSync() with commitAsync() and restart it, otherwise raise queue.lock.ms above \
+             its longest job"
+        );
     }
 }
 

@@ -60,6 +60,47 @@ fn a_job_that_stays_in_the_buffer_of_a_polling_member_never_becomes_a_dead_lette
     });
 }
 
+/// The delivery count of job 0 after its member has closed its session, or has been killed.
+async fn deliveries_after_exit(fixture: &Fixture, mut member: Member, is_clean: bool) -> i16 {
+    if is_clean {
+        let close = member.next().with_share_session_epoch(-1).with_topics(Vec::new());
+        assert_eq!(member.call(close).await.error_code, 0);
+    }
+    drop(member);
+    fixture.sleep_ms(12_000).await;
+    fixture.member(TOPIC).await.acquire(1, 0).await[0].3
+}
+
+#[test]
+fn the_exit_of_a_polling_member_is_no_delivery_of_the_job_in_its_buffer() {
+    for is_clean in [false, true] {
+        on_a_node(move |fixture| async move {
+            let (mut member, epoch) = busy_member(&fixture).await;
+            assert_eq!(poll(&fixture, &mut member, epoch, 3).await, []);
+            assert_eq!(deliveries_after_exit(&fixture, member, is_clean).await, 1, "{is_clean}");
+        });
+    }
+}
+
+#[test]
+fn the_exit_of_a_member_is_a_delivery_of_a_job_that_its_application_may_have_got() {
+    // One fetch can be under way when a poll returns.
+    for (fetches, renews, idle_seconds) in [(1, false, 0), (3, true, 0), (6, false, 6)] {
+        for is_clean in [false, true] {
+            on_a_node(move |fixture| async move {
+                let (mut member, epoch) = busy_member(&fixture).await;
+                if renews {
+                    assert_eq!(member.acknowledge(0, 0, &[RENEW]).await, 0);
+                }
+                assert_eq!(poll(&fixture, &mut member, epoch, fetches).await, []);
+                fixture.sleep_ms(idle_seconds * 1000).await;
+                let deliveries = deliveries_after_exit(&fixture, member, is_clean).await;
+                assert_eq!(deliveries, 2, "{fetches} {is_clean}");
+            });
+        }
+    }
+}
+
 #[test]
 fn a_job_that_hangs_after_a_renewal_has_been_delivered_although_its_client_keeps_fetching() {
     on_a_node(|fixture| async move {
