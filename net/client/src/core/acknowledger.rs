@@ -4,10 +4,10 @@ use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::session::{Engine, Notice, Session};
-use crate::core::worker::AcquiredRecord;
+use crate::core::worker::{AcquiredRecord, Source};
 use crate::settings::Settings;
 use bytes::Bytes;
-use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
 use flumen_wire::node::DescribeDeliveryRequest;
 use flumen_wire::{MetadataRequest, SettleRequest, Settlement, Verdict, decode_reply};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -83,6 +83,10 @@ pub struct Acknowledger {
     lock_ms: u64,
     renewed_at: Moment,
     refresh_at: Moment,
+    /// The nodes that have sent records to the worker, and so are reachable while they are up.
+    sources: BTreeSet<NodeId>,
+    /// The leader that the last renewal found never reached.
+    unreached: Option<NodeId>,
 }
 
 impl Acknowledger {
@@ -103,6 +107,8 @@ impl Acknowledger {
             lock_ms: LOCK_MS_DEFAULT,
             renewed_at: Moment::default(),
             refresh_at: Moment::default(),
+            sources: BTreeSet::new(),
+            unreached: None,
         })
     }
 
@@ -119,9 +125,15 @@ impl Acknowledger {
     /// Renews a lock until its record is acknowledged.
     pub(crate) fn hold(
         &mut self,
-        AcquiredRecord { raft_group, record, token, .. }: &AcquiredRecord,
+        AcquiredRecord { raft_group, record, token, source, .. }: &AcquiredRecord,
         now: Moment,
     ) {
+        match source {
+            Source::Leader(node) => _ = self.sources.insert(*node),
+            // The session would need seconds to find that out itself, and the lock can be shorter.
+            Source::Proxy if !self.session.uses_proxy() => self.session.fall_back_to_proxy(now),
+            Source::Proxy => {}
+        }
         if self.held.is_empty() {
             self.renewed_at = now;
         }
@@ -299,9 +311,23 @@ impl Acknowledger {
         (!self.held.is_empty()).then_some(self.refresh_at)
     }
 
+    /// Falls back to proxying if a new leader of a held record has stayed out of reach since the last renewal. That
+    /// leader grants only one lock time.
+    fn check_new_leaders(&mut self, now: Moment) {
+        let unreached = self.held.iter().find_map(|(lock, _)| {
+            let leader = self.session.routes().endpoint(lock.raft_group)?;
+            (!self.sources.contains(&leader.node) && !self.session.reach(leader, now)).then_some(leader.node)
+        });
+        if unreached.is_some() && unreached == self.unreached {
+            self.session.fall_back_to_proxy(now);
+        }
+        self.unreached = unreached;
+    }
+
     fn renew_all(&mut self, now: Moment) {
         self.renewed_at = now;
         self.forget_dropped();
+        self.check_new_leaders(now);
         for token in self.held.iter().filter_map(|(_, token)| token.as_ref()?.upgrade()) {
             token.was_renewed.store(true, Ordering::Relaxed);
         }

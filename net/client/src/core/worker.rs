@@ -13,7 +13,7 @@ use crate::record::Record;
 use crate::security::is_security_refusal;
 use crate::settings::Settings;
 use bytes::Bytes;
-use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
+use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::{LentRecords, SettleRequest, Settlement, TakeReply, TakeRequest, Verdict};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -55,6 +55,14 @@ pub struct AcquiredRecord {
     pub deliveries: u8,
     /// The lock is renewed while this exists.
     pub(crate) token: Option<Arc<LockToken>>,
+    pub(crate) source: Source,
+}
+
+/// The way by which a record has reached the worker. Its acknowledgement can take the same one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Leader(NodeId),
+    Proxy,
 }
 
 /// The queue's state in the latest metadata.
@@ -312,7 +320,8 @@ impl WorkerEngine {
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
         let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
         let InFlight { place, .. } = self.in_flight.swap_remove(index);
-        match result.and_then(|body| self.unpack(&body)) {
+        let source = if self.session.uses_proxy() { Source::Proxy } else { Source::Leader(place.node) };
+        match result.and_then(|body| self.unpack(&body, source)) {
             Ok(()) => {}
             Err(error) if is_retriable(&error) && matches!(id, RequestId::Correlation(..)) => {
                 self.refusing.insert(place);
@@ -328,7 +337,7 @@ impl WorkerEngine {
     }
 
     /// Decodes a response and buffers the acquired records among those in its batches.
-    fn unpack(&mut self, body: &Bytes) -> Result<()> {
+    fn unpack(&mut self, body: &Bytes, source: Source) -> Result<()> {
         let after_code = body.slice(size_of::<u16>()..);
         let reply = TakeReply::decode_reusing(&after_code, std::mem::take(&mut self.scratch.ranges))?;
         let Scratch { ranges, records, .. } = &mut self.scratch;
@@ -362,6 +371,7 @@ impl WorkerEngine {
                     record,
                     deliveries,
                     token: None,
+                    source,
                 }));
             } else {
                 self.spare_headers.recycle(record);
@@ -462,7 +472,7 @@ mod tests {
         reply.extend_from_slice(&batches);
 
         let mut worker = WorkerEngine::new(Settings::default(), "q", 1, WorkerSettings::default()).unwrap();
-        let error = worker.unpack(&reply.freeze().slice(FRAME_HEADER_BYTES..)).unwrap_err();
+        let error = worker.unpack(&reply.freeze().slice(FRAME_HEADER_BYTES..), Source::Proxy).unwrap_err();
         assert_eq!(error.code, Code::BatchTooLarge);
         assert_eq!(worker.buffered(), [(RaftGroupId(9), Offset(0)), (RaftGroupId(9), Offset(2))]);
     }

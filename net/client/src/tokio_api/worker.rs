@@ -81,7 +81,7 @@ pub struct Job {
 }
 
 impl Job {
-    fn new(AcquiredRecord { raft_group, record, deliveries, token }: AcquiredRecord) -> Job {
+    fn new(AcquiredRecord { raft_group, record, deliveries, token, .. }: AcquiredRecord) -> Job {
         Job { record, deliveries, raft_group, token }
     }
 

@@ -89,20 +89,28 @@ impl Session {
         is_reached
     }
 
-    /// Falls back to proxying if a reported leader has never been reachable for a while, perhaps because of
-    /// NAT. The bootstrap node then forwards all requests, as for clients of protocol version 1.
+    /// Falls back to proxying if a reported leader has never been reachable for a while, perhaps because of NAT.
     pub(super) fn check_unreachable_leaders(&mut self, now: Moment) {
         self.missed.retain(|node, _| self.routes.is_named(*node) && !self.reached.contains(node));
         if self.missed.values().any(|since| since.until(now) >= PROXY_FALLBACK_AFTER) {
-            self.uses_proxy = true;
-            self.bootstrap.learn(std::iter::empty());
-            self.routes.use_proxy();
-            let error = Error::new(
-                Code::Closed,
-                "a leader is unreachable or refuses the login; routing all requests through one node",
-            );
-            self.drop_links(|_| true, &error, true, now);
+            self.fall_back_to_proxy(now);
         }
+    }
+
+    pub(crate) fn uses_proxy(&self) -> bool {
+        self.uses_proxy
+    }
+
+    /// Lets the bootstrap node forward all requests, as for clients of protocol version 1.
+    pub(crate) fn fall_back_to_proxy(&mut self, now: Moment) {
+        self.uses_proxy = true;
+        self.bootstrap.learn(std::iter::empty());
+        self.routes.use_proxy();
+        let error = Error::new(
+            Code::Closed,
+            "a leader is unreachable or refuses the login; routing all requests through one node",
+        );
+        self.drop_links(|_| true, &error, true, now);
     }
 
     pub(super) fn drop_links(
