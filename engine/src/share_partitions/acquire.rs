@@ -418,16 +418,22 @@ impl<B: IoBackend> SharePartitions<B> {
         Ok(())
     }
 
-    /// Notes that the jobs of an ordered queue which a connection has not renewed are still in its Java client's
+    /// Notes whether the jobs of an ordered queue which a connection has not renewed are still in its Java client's
     /// buffer.
     ///
     /// # Errors
     /// [`Code::NotLeader`], if this replica does not lead.
-    pub fn mark_buffered(&self, partition: &Partition<B>, connection: u64) -> Result<()> {
+    pub fn record_buffering(
+        &self,
+        partition: &Partition<B>,
+        connection: u64,
+        is_buffering: bool,
+    ) -> Result<()> {
         let now = self.delivery_time();
         for share in partition.share_names().iter().filter(|share| self.is_ordered(partition, share)) {
-            partition
-                .with_acquisitions(share, now, |acquisitions, _, _| acquisitions.mark_buffered(connection))?;
+            partition.with_acquisitions(share, now, |acquisitions, _, _| {
+                acquisitions.record_buffering(connection, is_buffering)
+            })?;
         }
         Ok(())
     }

@@ -10,8 +10,6 @@ use std::time::Duration;
 
 /// A worker that has fetched or renewed this often since it got its jobs is not running them one after another.
 const POLLS_MAX: u8 = 20;
-/// A Java client can send one fetch after its poll has returned the jobs. After this many, it has not returned them.
-const BUFFERING_AFTER_POLLS: u8 = 3;
 /// A worker has stopped polling after this long without a fetch or a renewal.
 const POLLING_ENDS_AFTER: Duration = Duration::from_secs(5);
 /// A worker whose other connection lasts this long has not exited. It exceeds the age of the coordinator's facts.
@@ -36,6 +34,8 @@ pub(crate) struct HeldJobs {
     pub(crate) member: String,
     pub(crate) peer: SocketAddr,
     pub(crate) is_java: bool,
+    /// Its Java client was stuck when the connection ended.
+    pub(crate) is_stuck: bool,
     pub(crate) partitions: BTreeSet<(ShardId, RaftGroupId)>,
     pub(crate) sent_at: Mono,
     pub(crate) lock: Duration,
@@ -113,9 +113,7 @@ impl HeldJobs {
     /// Whether the jobs that the worker has not renewed are in its client's buffer. Java's consumer does not poll
     /// before its application has acknowledged or renewed every job that it has got.
     pub(crate) fn is_buffering(&self, now: Mono) -> bool {
-        let Observed { polls, polled_at, disconnected_at, .. } = self.observed;
-        let seen_until = if self.link == Link::Broken { disconnected_at } else { now };
-        self.is_java && polls >= BUFFERING_AFTER_POLLS && seen_until.since(polled_at) < POLLING_ENDS_AFTER
+        if self.link == Link::Open { self.is_java && self.is_still_polling(now) } else { self.is_stuck }
     }
 
     pub(crate) fn has_left(&self) -> bool {
@@ -290,6 +288,7 @@ mod tests {
             member: "a".into(),
             peer: ([127, 0, 0, 1], 1).into(),
             is_java: false,
+            is_stuck: false,
             partitions: BTreeSet::new(),
             sent_at: Mono(0),
             lock,

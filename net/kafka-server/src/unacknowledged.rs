@@ -3,8 +3,8 @@
 use flumen_io::Mono;
 use std::time::Duration;
 
-/// A session is stuck after this many lock times in a row. A single slow job explains one.
-const STUCK_AFTER: u8 = 2;
+/// A session is reported after this many lock times in a row. A single slow job explains one.
+const REPORT_AFTER: u8 = 2;
 
 /// The deliveries to a session since its last acknowledgement or renewal.
 #[derive(Debug, Default)]
@@ -15,14 +15,19 @@ pub(crate) struct Unacknowledged {
 }
 
 impl Unacknowledged {
-    /// Notes a delivery, and returns whether the session has just become stuck.
+    /// Whether the session has fetched again after a lock had expired.
+    pub(crate) fn has_expiries(&self) -> bool {
+        self.expiries > 0
+    }
+
+    /// Notes a delivery, and returns whether to report the session now.
     pub(crate) fn record_sent(&mut self, lock: Duration, now: Mono) -> bool {
         if now.since(*self.since.get_or_insert(now)) < lock {
             return false;
         }
         self.since = Some(now);
         self.expiries = self.expiries.saturating_add(1);
-        self.expiries == STUCK_AFTER
+        self.expiries == REPORT_AFTER
     }
 }
 
@@ -30,7 +35,7 @@ impl Unacknowledged {
 mod tests {
     use super::*;
 
-    /// The deliveries at these seconds that make a session with a lock of 30 s stuck.
+    /// The deliveries at these seconds that report a session with a lock of 30 s.
     fn reported(seconds: impl IntoIterator<Item = u64>) -> Vec<u64> {
         let mut session = Unacknowledged::default();
         let at = |second| Mono(0).plus(Duration::from_secs(second));

@@ -117,9 +117,7 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn close_share_session(self: Rc<Self>, request: CloseShareSession) -> Result<()> {
         let partition = self.partition(request.raft_group, None)?;
         let shares = &self.shard.jobs().shares;
-        if request.is_buffering {
-            shares.mark_buffered(&partition, request.connection)?;
-        }
+        shares.record_buffering(&partition, request.connection, request.is_buffering)?;
         shares.leave_queue(&partition, request.connection, false).await
     }
 

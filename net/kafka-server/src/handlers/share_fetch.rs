@@ -178,7 +178,7 @@ fn release<B: IoBackend>(
 
 /// Releases the records of a member that says it has finished.
 async fn close_share_session<B: IoBackend>(context: &RequestContext<B>, mut session: ShareSession) {
-    let is_buffering = held_jobs::is_buffering(context, &session);
+    let is_buffering = java::is_stuck(context, &session);
     held_jobs::forget(context, &mut session);
     for (shard, raft_group) in session.acquired_from {
         let close = CloseShareSession { raft_group, connection: session.holder.connection, is_buffering };

@@ -224,18 +224,18 @@ impl Acquisitions {
         self.slots.extend(shortened);
     }
 
-    /// Notes that the jobs which a connection has not renewed are still in its Java client's buffer.
-    pub fn mark_buffered(&mut self, connection: u64) {
-        let mut buffered = Vec::new();
+    /// Notes whether the jobs which a connection has not renewed are still in its Java client's buffer.
+    pub fn record_buffering(&mut self, connection: u64, is_buffering: bool) {
+        let mut held = Vec::new();
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
             if let Slot::Acquired { holder, progress, .. } = &mut slot
                 && holder.connection == connection
             {
-                progress.record_buffering(true);
-                buffered.push((range.clone(), slot));
+                progress.record_buffering(is_buffering);
+                held.push((range.clone(), slot));
             }
         }
-        self.slots.extend(buffered);
+        self.slots.extend(held);
     }
 
     /// Extends a connection's locks, other than inherited ones.

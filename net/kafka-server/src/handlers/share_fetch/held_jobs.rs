@@ -1,6 +1,6 @@
 //! The points at which a share session of an ordered queue updates its core's lock keeper.
 
-use super::java::is_java_client;
+use super::java::{is_java_client, is_stuck};
 use super::other_leaders::is_librdkafka;
 use crate::context::RequestContext;
 use crate::held_jobs::{HeldJobs, Link, Observed};
@@ -29,6 +29,7 @@ pub(super) fn keep<B: IoBackend>(
         member: request.member.clone(),
         peer: context.peer,
         is_java: is_java_client(context),
+        is_stuck: false,
         partitions: session.acquired_from.clone(),
         sent_at: context.server.backend().now(),
         lock,
@@ -49,14 +50,6 @@ pub(super) fn record_poll<B: IoBackend>(context: &RequestContext<B>, session: &S
     if session.held.is_some() {
         context.server.lock_keeper.record(session.holder.connection, HeldJobs::record_poll);
     }
-}
-
-/// See [`HeldJobs::is_buffering`].
-pub(super) fn is_buffering<B: IoBackend>(context: &RequestContext<B>, session: &ShareSession) -> bool {
-    let mut is_buffering = false;
-    let keeper = &context.server.lock_keeper;
-    keeper.record(session.holder.connection, |jobs, now| is_buffering = jobs.is_buffering(now));
-    is_buffering
 }
 
 /// The session has no more jobs.
@@ -82,6 +75,7 @@ pub(super) fn keep_after_disconnect<B: IoBackend>(
     if session.pace.renews() {
         jobs.time_max = jobs.time_max.max(TIME_FOR_JOBS_MAX);
     }
+    jobs.is_stuck = is_stuck(context, session);
     let is_idle = is_java_client(context) && idle_for >= JAVA_CLOSES_AFTER;
     jobs.record_disconnect(is_idle, context.server.backend().now());
     keeper.keep(session.holder.connection, jobs, Duration::ZERO);

@@ -44,14 +44,20 @@ pub(super) fn record_sent<B: IoBackend>(
     }
 }
 
+/// Whether the worker has let earlier jobs expire in its buffer, so that its exit says nothing about the later ones.
+/// Any other worker may have just taken a job from the buffer, and crashed on it.
+pub(super) fn is_stuck<B: IoBackend>(context: &RequestContext<B>, session: &ShareSession) -> bool {
+    session.unacknowledged.has_expiries() && is_java_client(context)
+}
+
 /// Notes that the session has got records, and logs a worker that uses up their deliveries or stalls their keys.
 pub(super) fn log_if_stuck<B: IoBackend>(
     context: &RequestContext<B>,
     request: &ShareRequest,
     session: &mut ShareSession,
 ) {
-    let has_become_stuck = session.unacknowledged.record_sent(session.lock(), context.server.backend().now());
-    if has_become_stuck && is_java_client(context) {
+    let should_log = session.unacknowledged.record_sent(session.lock(), context.server.backend().now());
+    if should_log && is_java_client(context) {
         tracing::warn!(
             group = ?request.group,
             member = ?request.member,

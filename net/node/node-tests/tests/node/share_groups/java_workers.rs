@@ -72,11 +72,11 @@ async fn deliveries_after_exit(fixture: &Fixture, mut member: Member, is_clean: 
 }
 
 #[test]
-fn the_exit_of_a_polling_member_is_no_delivery_of_the_job_in_its_buffer() {
+fn the_exit_of_a_stuck_member_is_no_delivery_of_the_job_in_its_buffer() {
     for is_clean in [false, true] {
         on_a_node(move |fixture| async move {
             let (mut member, epoch) = busy_member(&fixture).await;
-            assert_eq!(poll(&fixture, &mut member, epoch, 3).await, []);
+            assert_eq!(poll(&fixture, &mut member, epoch, 33).await, [(0, 0, 0, 1)]);
             assert_eq!(deliveries_after_exit(&fixture, member, is_clean).await, 1, "{is_clean}");
         });
     }
@@ -84,16 +84,19 @@ fn the_exit_of_a_polling_member_is_no_delivery_of_the_job_in_its_buffer() {
 
 #[test]
 fn the_exit_of_a_member_is_a_delivery_of_a_job_that_its_application_may_have_got() {
-    // One fetch can be under way when a poll returns.
-    for (fetches, renews, idle_seconds) in [(1, false, 0), (3, true, 0), (6, false, 6)] {
+    // A job can leave the buffer and crash the worker before the next request.
+    for (fetches, is_stuck_until_renewal) in [(3, false), (20, false), (3, true)] {
         for is_clean in [false, true] {
             on_a_node(move |fixture| async move {
                 let (mut member, epoch) = busy_member(&fixture).await;
-                if renews {
+                if is_stuck_until_renewal {
+                    assert_eq!(poll(&fixture, &mut member, epoch, 33).await, [(0, 0, 0, 1)]);
                     assert_eq!(member.acknowledge(0, 0, &[RENEW]).await, 0);
                 }
-                assert_eq!(poll(&fixture, &mut member, epoch, fetches).await, []);
-                fixture.sleep_ms(idle_seconds * 1000).await;
+                for _ in 0..fetches {
+                    assert_eq!(member.acquire(500, 0).await, []);
+                }
+                assert_eq!(poll(&fixture, &mut member, epoch, 7).await, []);
                 let deliveries = deliveries_after_exit(&fixture, member, is_clean).await;
                 assert_eq!(deliveries, 2, "{fetches} {is_clean}");
             });
