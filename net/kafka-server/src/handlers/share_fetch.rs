@@ -316,6 +316,7 @@ async fn acquire<B: IoBackend>(
     let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
     context.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
     let has_jobs = !found.acquired.is_empty();
+    let has_redelivery = is_ordered && has_redelivery(&found);
     if is_ordered {
         let jobs = found.acquired.iter().map(|records| count_of(&records.acquired)).sum();
         session.pace.record_fetch(jobs, requested, context.server.backend().now());
@@ -326,7 +327,7 @@ async fn acquire<B: IoBackend>(
         java::log_if_stuck(context, request, session);
     }
     if is_ordered && has_jobs {
-        held_jobs::keep(context, request, session);
+        held_jobs::keep(context, request, session, has_redelivery);
     }
     // Back off here, because clients retry immediately after any error.
     if sessions.last_fetch_failed.replace(is_refused) && is_refused {
@@ -413,6 +414,10 @@ async fn load_group<B: IoBackend>(
     session.group = described.map(|group| group.stored).unwrap_or_default();
     session.isolation_valid_until = valid_until;
     true
+}
+
+fn has_redelivery(found: &AcquireOutcome) -> bool {
+    found.acquired.iter().flat_map(|records| &records.acquired).any(|range| range.deliveries > 1)
 }
 
 fn count_of(acquired: &[Acquired]) -> u64 {

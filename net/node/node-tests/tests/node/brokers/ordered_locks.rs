@@ -195,6 +195,31 @@ fn a_job_in_a_java_members_buffer_stays_locked_while_it_renews_a_job_of_another_
 }
 
 #[test]
+fn a_job_that_crashes_java_members_does_not_use_up_the_deliveries_of_another_brokers_job() {
+    on_three(31, move |three| async move {
+        let (mut sessions, _) = sessions_with_two_leaders(&three, [1, 1]).await;
+        let leaders = three.metadata(1, &[TOPIC]).await.unwrap().leaders();
+        for _ in 0..100 {
+            let (harmless, fatal) = (sessions[0].acquire(500, 0).await, sessions[1].acquire(500, 0).await);
+            if !fatal.is_empty() {
+                sessions.clear();
+                three.backend.sleep(5 * SECOND).await;
+                let next = fixture_on(&three, 1).await.member_on(three.client(1).await, TOPIC).await;
+                for (partition, leader) in (0..).zip(&leaders) {
+                    let session = next.session_for(three.client(*leader).await, partition);
+                    session.name_java().await;
+                    sessions.push(session);
+                }
+            } else if !harmless.is_empty() {
+                return assert_eq!(sessions[0].acknowledge(0, 0, &[ACCEPT]).await, 0);
+            }
+            three.backend.sleep(SECOND).await;
+        }
+        panic!("the harmless job never arrived alone");
+    });
+}
+
+#[test]
 fn a_job_in_a_java_members_buffer_stays_locked_while_it_runs_a_large_fetch_of_another_broker() {
     on_three(31, move |three| async move {
         let (mut sessions, mut other) = sessions_with_two_leaders(&three, [21, 1]).await;
