@@ -318,9 +318,7 @@ async fn acquire<B: IoBackend>(
     let has_jobs = !found.acquired.is_empty();
     let has_redelivery = is_ordered && has_redelivery(&found);
     if is_ordered {
-        let jobs = found.acquired.iter().map(|records| count_of(&records.acquired)).sum();
-        session.pace.record_fetch(jobs, requested, context.server.backend().now());
-        java::record_sent(context, session, &found.acquired, &names);
+        record_ordered_fetch(context, session, &found.acquired, &names, requested);
     }
     add_to_reply(context, session, found, &names, reply);
     if has_jobs {
@@ -333,6 +331,19 @@ async fn acquire<B: IoBackend>(
     if sessions.last_fetch_failed.replace(is_refused) && is_refused {
         context.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
     }
+}
+
+/// Updates what the session knows of an ordered queue's worker.
+fn record_ordered_fetch<B: IoBackend>(
+    context: &RequestContext<B>,
+    session: &mut ShareSession,
+    sent: &[AcquiredRecords],
+    names: &BTreeMap<RaftGroupId, SharePartition>,
+    requested: u32,
+) {
+    let jobs = sent.iter().map(|records| count_of(&records.acquired)).sum();
+    session.pace.record_fetch(jobs, requested, context.server.backend().now());
+    java::record_sent(context, session, sent, names);
 }
 
 /// Adds the records and errors to the response, and counts them for the session and its client.
