@@ -131,8 +131,7 @@ impl Acknowledger {
         match source {
             Source::Leader(node) => _ = self.sources.insert(*node),
             // The session would need seconds to find that out itself, and the lock can be shorter.
-            Source::Proxy if !self.session.uses_proxy() => self.session.fall_back_to_proxy(now),
-            Source::Proxy => {}
+            Source::Proxy(nodes) => self.session.adopt_proxy(nodes, now),
         }
         if self.held.is_empty() {
             self.renewed_at = now;

@@ -14,6 +14,9 @@ pub(crate) struct BootstrapNodes {
     all: Vec<Arc<str>>,
     /// The number of configured addresses; the rest were advertised by the cluster.
     configured: usize,
+    /// The advertised addresses may be unreachable, and an attempt there may take the whole connect timeout. So only
+    /// the standby connection tries them.
+    doubts_advertised: bool,
     at: usize,
     /// Since when the current node has been responding.
     responsive_since: Option<Moment>,
@@ -41,6 +44,16 @@ impl BootstrapNodes {
         self.at = self.all.iter().position(|one| Some(one) == now.as_ref()).unwrap_or(0);
     }
 
+    /// Leaves the advertised addresses out of a failover from now on. [`Self::other`] still has them.
+    pub(crate) fn doubt_advertised(&mut self) {
+        self.doubts_advertised = true;
+    }
+
+    /// The configured addresses, and then the advertised ones.
+    pub(crate) fn addresses(&self) -> &[Arc<str>] {
+        &self.all
+    }
+
     /// The address of the current bootstrap node.
     pub(crate) fn address(&self) -> Option<Arc<str>> {
         self.all.get(self.at).cloned()
@@ -65,13 +78,23 @@ impl BootstrapNodes {
         self.configured > 0 && self.at >= self.configured
     }
 
-    /// The number of nodes; 1 if the I/O layer decides where to connect.
+    /// The addresses that a failover tries in turn.
+    fn in_rotation(&self) -> &[Arc<str>] {
+        if self.doubts_advertised { &self.all[..self.configured] } else { &self.all }
+    }
+
+    /// The number of nodes that a failover tries; 1 if the I/O layer decides where to connect.
     pub(crate) fn count(&self) -> usize {
-        self.all.len().max(1)
+        self.in_rotation().len().max(1)
     }
 
     /// Whether there is another node to fail over to.
     pub(crate) fn has_others(&self) -> bool {
+        self.count() > 1 || self.is_discovered()
+    }
+
+    /// Whether there is another node for a standby connection.
+    pub(crate) fn has_standby_address(&self) -> bool {
         self.all.len() > 1
     }
 
@@ -91,8 +114,8 @@ impl BootstrapNodes {
         // `Refusals` has the rule for TLS and login failures.
         let is_fatal = error.kind() == Kind::Invalid && !is_security_refusal(error);
         self.fatal = if is_fatal { self.fatal + 1 } else { 0 };
-        self.at = (self.at + 1) % self.all.len().max(1);
-        self.failed < self.all.len()
+        self.at = if self.at + 1 < self.count() { self.at + 1 } else { 0 };
+        self.failed < self.count()
     }
 
     /// Whether every node has failed with an error that is not retriable.
@@ -102,10 +125,10 @@ impl BootstrapNodes {
 
     /// Adds the list of addresses to an error if all of several nodes have failed.
     pub(crate) fn explain(&self, error: Error) -> Error {
-        match self.has_others() && self.failed >= self.all.len() {
+        match self.count() > 1 && self.failed >= self.count() {
             true => {
-                let message =
-                    format!("none of {} is reachable; last error: {}", self.all.join(", "), error.message);
+                let addresses = self.in_rotation().join(", ");
+                let message = format!("none of {addresses} is reachable; last error: {}", error.message);
                 Error::new(error.code, message)
             }
             false => error,

@@ -540,7 +540,10 @@ impl Session {
         let (_, requested) = self.refresh.take().expect("it was just looked at");
         match result.and_then(|body| self.decode_metadata(&body)) {
             Ok(metadata) => {
-                self.bootstrap.learn(metadata.addresses());
+                // A node that proxies names no addresses.
+                if !self.uses_proxy {
+                    self.bootstrap.learn(metadata.addresses());
+                }
                 self.reached.extend(metadata.source());
                 self.routes.learn(&requested, metadata);
                 self.check_unreachable_leaders(now);

@@ -59,10 +59,11 @@ pub struct AcquiredRecord {
 }
 
 /// The way by which a record has reached the worker. Its acknowledgement can take the same one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     Leader(NodeId),
-    Proxy,
+    /// The addresses of all nodes, which a proxy does not name.
+    Proxy(Arc<[Arc<str>]>),
 }
 
 /// The queue's state in the latest metadata.
@@ -320,7 +321,7 @@ impl WorkerEngine {
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
         let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
         let InFlight { place, .. } = self.in_flight.swap_remove(index);
-        let source = if self.session.uses_proxy() { Source::Proxy } else { Source::Leader(place.node) };
+        let source = self.session.proxy_addresses().map_or(Source::Leader(place.node), Source::Proxy);
         match result.and_then(|body| self.unpack(&body, source)) {
             Ok(()) => {}
             Err(error) if is_retriable(&error) && matches!(id, RequestId::Correlation(..)) => {
@@ -371,7 +372,7 @@ impl WorkerEngine {
                     record,
                     deliveries,
                     token: None,
-                    source,
+                    source: source.clone(),
                 }));
             } else {
                 self.spare_headers.recycle(record);
@@ -472,7 +473,9 @@ mod tests {
         reply.extend_from_slice(&batches);
 
         let mut worker = WorkerEngine::new(Settings::default(), "q", 1, WorkerSettings::default()).unwrap();
-        let error = worker.unpack(&reply.freeze().slice(FRAME_HEADER_BYTES..), Source::Proxy).unwrap_err();
+        let error = worker
+            .unpack(&reply.freeze().slice(FRAME_HEADER_BYTES..), Source::Leader(NodeId(1)))
+            .unwrap_err();
         assert_eq!(error.code, Code::BatchTooLarge);
         assert_eq!(worker.buffered(), [(RaftGroupId(9), Offset(0)), (RaftGroupId(9), Offset(2))]);
     }

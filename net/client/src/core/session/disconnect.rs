@@ -6,6 +6,7 @@ use crate::core::link::{BOOTSTRAP, Endpoint};
 use crate::core::moment::Moment;
 use crate::security::is_security_refusal;
 use flumen_model::{Code, Error};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A leader that was never reached and is still reported after this time is alive but unreachable from this
@@ -97,14 +98,23 @@ impl Session {
         }
     }
 
-    pub(crate) fn uses_proxy(&self) -> bool {
-        self.uses_proxy
+    /// The addresses of the nodes that could proxy, if the session has fallen back to that.
+    pub(crate) fn proxy_addresses(&self) -> Option<Arc<[Arc<str>]>> {
+        self.uses_proxy.then(|| self.bootstrap.addresses().into())
+    }
+
+    /// Falls back to proxying because another session of this client has, with its [`Self::proxy_addresses`].
+    pub(crate) fn adopt_proxy(&mut self, addresses: &[Arc<str>], now: Moment) {
+        if !self.uses_proxy {
+            self.bootstrap.learn(addresses.iter());
+            self.fall_back_to_proxy(now);
+        }
     }
 
     /// Lets the bootstrap node forward all requests, as for clients of protocol version 1.
     pub(crate) fn fall_back_to_proxy(&mut self, now: Moment) {
         self.uses_proxy = true;
-        self.bootstrap.learn(std::iter::empty());
+        self.bootstrap.doubt_advertised();
         self.routes.use_proxy();
         let error = Error::new(
             Code::Closed,

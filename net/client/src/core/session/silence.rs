@@ -5,6 +5,9 @@
 //! producer without idempotence sends duplicates. A silent connection that carries records is therefore
 //! closed only once its node has lost a leadership. The bootstrap node reports that. While it is silent
 //! itself, or has stepped down without a successor, a standby connection to another node does.
+//!
+//! A session that has fallen back to proxying may reach none of the advertised addresses. So it also uses the standby
+//! connection to try them while it reconnects to its bootstrap node.
 
 use super::{Notice, Session};
 use crate::core::bootstrap::BootstrapNodes;
@@ -57,7 +60,7 @@ impl Session {
     }
 
     pub(crate) fn can_fail_over(&self) -> bool {
-        self.bootstrap.has_others()
+        self.bootstrap.has_standby_address()
     }
 
     /// Whether the bootstrap connection awaits a response.
@@ -128,11 +131,22 @@ impl Session {
             }
         }
         replaced.into_iter().for_each(|(place, error)| self.close_link(place, error, now));
-        let is_needed = silent_bootstrap.is_some() || self.routes.has_bootstrap_node_stepped_down();
+        let is_needed = silent_bootstrap.is_some()
+            || self.routes.has_bootstrap_node_stepped_down()
+            || self.proxy_error().is_some();
         match is_needed && self.standby.address(&self.bootstrap, &self.routes).is_some() {
             true => self.run_standby(silent_bootstrap, now),
             false => self.close_standby(),
         }
+    }
+
+    /// Why the node that proxies all requests is unreachable, if it is.
+    fn proxy_error(&self) -> Option<&Error> {
+        let mut links = self.links.range(..STANDBY).map(|(_, link)| link);
+        if !self.uses_proxy || links.clone().any(Link::is_up) {
+            return None;
+        }
+        links.find_map(Link::blocking_error).filter(|error| !is_security_refusal(error))
     }
 
     fn mark_former_leaders(&mut self) {
@@ -159,6 +173,10 @@ impl Session {
             && self.may_leave(silent, now)
         {
             let error = self.live_mut(silent).silence_error(now);
+            self.promote_standby(&error, now);
+        } else if self.links[&STANDBY].is_up()
+            && let Some(error) = self.proxy_error().cloned()
+        {
             self.promote_standby(&error, now);
         }
     }

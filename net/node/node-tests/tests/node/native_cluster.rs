@@ -3,6 +3,7 @@
 
 mod client;
 mod failover;
+mod forwarded_workers;
 mod nodes;
 mod routing;
 mod silence;

@@ -135,6 +135,16 @@ impl Nodes {
         }));
     }
 
+    /// Drops all packets between the clients and a node, until the links are healed.
+    pub fn hide_from_clients(&self, node: usize) {
+        self.cluster.set_links(&self.cluster.outside(), &self.machines[node], Link::CUT);
+    }
+
+    /// Resets the clients' connections to a node.
+    pub fn reset_clients(&self, node: usize) {
+        self.cluster.reset_connections(&self.cluster.outside(), &self.machines[node]);
+    }
+
     async fn wait_ready(&self) {
         let are_ready = || self.incarnations.borrow().iter().all(|(_, seen)| seen.ready.get().is_some());
         let most = Duration::from_secs(20);

@@ -4,11 +4,9 @@
 use crate::native_cluster::call_with_retry;
 use crate::native_cluster::client::Client;
 use crate::native_cluster::failover::{Reader, Writer};
-use crate::native_cluster::nodes::{Nodes, on_three, on_three_advertising};
-use flumen_client::core::acknowledger::Acknowledger;
+use crate::native_cluster::nodes::{on_three, on_three_advertising};
 use flumen_client::core::subscriber::SubscriberEngine;
-use flumen_client::core::worker::WorkerEngine;
-use flumen_client::{Settings, Start, SubscriberSettings, WorkerSettings};
+use flumen_client::{Settings, Start, SubscriberSettings};
 use flumen_io::IoBackend;
 use flumen_model::Offset;
 use flumen_wire::{CreateTopicRequest, SubscribeRequest, TrimRequest};
@@ -58,62 +56,6 @@ fn requests_for_unreachable_leaders_are_forwarded_by_the_reachable_node() {
         assert!(waited < AT_ONCE, "the way is known: {waited:?}");
         reader.has_all(&backend, &writer).await;
     });
-}
-
-/// Runs a job for longer than its lock in a worker that cannot reach the advertised addresses, and checks that no
-/// other worker gets it. The worker's servers are given by their distance from the leader.
-async fn hold_a_job_through(nodes: &Nodes, servers: &[usize], lock_ms: u32, kills_leader: bool) {
-    let backend = &nodes.backend;
-    let settings = [("queue", "true"), ("queue.order", "key"), ("queue.retry.ms", "0")];
-    let mut settings = Vec::from(settings.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    settings.push(("queue.lock.ms".to_owned(), lock_ms.to_string()));
-    let create = CreateTopicRequest { name: "t".into(), partitions: 1, settings };
-    call_with_retry(nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
-    let leader = nodes.leader().await;
-    let (other, raft_group) = nodes.home((leader + 1) % 3, "t").await;
-    other.produce(raft_group, &["a"]).await.unwrap();
-
-    let servers =
-        Vec::from_iter(servers.iter().map(|at| nodes.native((leader + at) % 3).to_string())).join(",");
-    let start_worker = |id| {
-        let engine = WorkerEngine::new(Settings::default(), "t", id, WorkerSettings::default());
-        Client::start(backend, &servers, engine.unwrap())
-    };
-    let acquirer = start_worker(1);
-    let acknowledger =
-        Client::start(backend, &servers, Acknowledger::new(Settings::default(), "t", 1).unwrap());
-    let mut job = loop {
-        match acquirer.act(|engine, _| engine.next_record()) {
-            Some(job) => break job.unwrap(),
-            None => backend.sleep(Duration::from_millis(10)).await,
-        }
-    };
-    acknowledger.act(|engine, now| engine.hold_with_token(&mut job, now));
-    if kills_leader {
-        backend.sleep(Duration::from_secs(3)).await;
-        nodes.kill(leader);
-    }
-    let rival = start_worker(2);
-    for _ in 0..150 {
-        assert!(rival.act(|engine, _| engine.next_record()).is_none(), "{servers}: the lock has expired");
-        backend.sleep(Duration::from_millis(100)).await;
-    }
-}
-
-#[test]
-fn a_worker_renews_a_short_lock_through_the_only_node_that_it_reaches() {
-    on_three_advertising(5, Some("10.0.0.66"), |nodes| async move {
-        hold_a_job_through(&nodes, &[1], 500, false).await
-    });
-}
-
-#[test]
-fn a_worker_keeps_a_short_lock_when_the_leadership_moves_to_an_unreachable_node() {
-    for servers in [[0, 1], [0, 2]] {
-        on_three_advertising(5, Some("10.0.0.66"), move |nodes| async move {
-            hold_a_job_through(&nodes, &servers, 1500, true).await
-        });
-    }
 }
 
 #[test]
