@@ -13,6 +13,7 @@ mod key_samples;
 mod lock_expiries;
 mod locks;
 mod maintenance;
+mod quarantine;
 mod queue_depth;
 mod risks;
 

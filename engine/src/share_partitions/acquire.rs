@@ -7,7 +7,7 @@ use crate::partition::gaps_of;
 use crate::partition::{Partition, unknown_share_group};
 use crate::shares::{
     AcknowledgeType, Acquired, Command, Counts, DISCONNECT_GRACE, HeldLocks, Holder, JobOrder, LockExtension,
-    Member, RecordState, Rules, Share, Start, StoredOffsets, Terms,
+    Member, RecordState, Rules, Share, Start, StoredOffsets, Suspects, Terms,
 };
 use crate::stored_offsets::stored_offsets;
 use bytes::Bytes;
@@ -39,6 +39,8 @@ pub struct AcquireLimits {
     pub has_records: bool,
     /// The worker is a Kafka member; see [`crate::shares::IndexedJobs::resume`].
     pub resumes: bool,
+    /// It applies only to an ordered queue.
+    pub suspects: Suspects,
 }
 
 impl AcquireLimits {
@@ -68,7 +70,8 @@ impl AcquireLimits {
 /// The result of an acquire request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AcquireResult {
-    /// The acquired ranges, and the whole batches that contain them and possibly other records.
+    /// The acquired ranges, and the whole batches that contain them and possibly other records. Both are empty
+    /// if the request only asks whether any are available, or for [`Suspects::Report`].
     Records(Vec<Acquired>, Vec<Bytes>),
     /// No record is available. One may become available at the given time without any change to the
     /// partition.

@@ -5,7 +5,7 @@ use super::acquire::RECORD_BYTES_ESTIMATE;
 use super::excerpt::{excerpt, is_worth_an_excerpt, leaves_several_fetches};
 use super::{AcquireLimits, AcquireResult, SharePartitions};
 use crate::partition::Partition;
-use crate::shares::{Acquired, Holder, IndexedJobs, Rules, Share};
+use crate::shares::{Acquired, Holder, IndexedJobs, Rules, Share, Suspects};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::{BatchView, Batches, Compression};
@@ -32,7 +32,7 @@ struct Selection {
 impl Selection {
     /// The offset and the size of the next read.
     fn next_read(&self, jobs: &mut IndexedJobs<'_>) -> Option<(Offset, usize)> {
-        jobs.resume(self.left.resumes.then_some(self.holder));
+        view_as(jobs, self.holder, self.left);
         let mut ready = jobs.ready(self.from).take(self.left.records_max as usize);
         let first = ready.next()?;
         let count = 1 + ready.take_while(|offset| *offset < first.plus(READ_OFFSETS)).count();
@@ -40,7 +40,7 @@ impl Selection {
     }
 
     fn acquire(&mut self, jobs: &mut IndexedJobs<'_>, runs: &[Bytes]) {
-        jobs.resume(self.left.resumes.then_some(self.holder));
+        view_as(jobs, self.holder, self.left);
         for (run, batch) in runs.iter().flat_map(|run| Batches::new(run).map(move |batch| (run, batch))) {
             let left = &mut self.left;
             let ranges = self.acquired.len();
@@ -66,8 +66,14 @@ impl Selection {
     }
 }
 
-fn has_job_for(jobs: &mut IndexedJobs<'_>, member: Option<Holder>) -> bool {
-    jobs.resume(member);
+/// Limits the jobs to those of one request.
+fn view_as(jobs: &mut IndexedJobs<'_>, holder: Holder, limits: AcquireLimits) {
+    jobs.resume(limits.resumes.then_some(holder));
+    jobs.restrict(holder.member, limits.suspects);
+}
+
+fn has_job_for(jobs: &mut IndexedJobs<'_>, holder: Holder, limits: AcquireLimits) -> bool {
+    view_as(jobs, holder, limits);
     jobs.ready(Offset(0)).next().is_some()
 }
 
@@ -79,11 +85,19 @@ impl<B: IoBackend> SharePartitions<B> {
         holder: Holder,
         limits: AcquireLimits,
     ) -> Result<AcquireResult> {
-        let member = limits.resumes.then_some(holder);
-        let has_ready =
-            || self.with_index(partition, &share.name, |jobs| has_job_for(jobs, member)) == Ok(Some(true));
-        let (wants_scan, nothing) = self.poll_index(partition, share, member)?;
+        let is_ordered = self.is_ordered(partition, &share.name);
+        let limits = match is_ordered {
+            // The further jobs of a batch would wait inside the worker, where their locks can expire.
+            true => AcquireLimits { whole_batches: false, ..limits },
+            false => AcquireLimits { suspects: Suspects::Deliver, ..limits },
+        };
+        let has_ready = || {
+            self.with_index(partition, &share.name, |jobs| has_job_for(jobs, holder, limits))
+                == Ok(Some(true))
+        };
+        let (wants_scan, nothing) = self.poll_index(partition, share, holder, limits)?;
         match (wants_scan.then(|| self.start_indexer(partition)).flatten(), nothing) {
+            (_, Some(suspect @ AcquireResult::Records(..))) => return Ok(suspect),
             (Some(indexer), Some(nothing)) if indexer.is_far_behind(self.shard.backend.now()) => {
                 return Ok(nothing);
             }
@@ -93,11 +107,9 @@ impl<B: IoBackend> SharePartitions<B> {
         }
         // The locks of an ordered queue need a command.
         self.wait_to_acknowledge().await;
-        // The further jobs of a batch would wait inside the worker, where their locks can expire.
-        let whole_batches = limits.whole_batches && !self.is_ordered(partition, &share.name);
         let mut selection = Selection {
             holder,
-            left: AcquireLimits { whole_batches, ..limits },
+            left: limits,
             from: Offset(0),
             acquired: Vec::new(),
             batches: Vec::new(),
@@ -110,7 +122,7 @@ impl<B: IoBackend> SharePartitions<B> {
         }
         selected?;
         Ok(self
-            .poll_index(partition, share, member)?
+            .poll_index(partition, share, holder, limits)?
             .1
             .unwrap_or(AcquireResult::Nothing(Some(self.shard.backend.now()))))
     }
@@ -143,7 +155,8 @@ impl<B: IoBackend> SharePartitions<B> {
         &self,
         partition: &Partition<B>,
         share: &Share,
-        member: Option<Holder>,
+        holder: Holder,
+        limits: AcquireLimits,
     ) -> Result<(bool, Option<AcquireResult>)> {
         let polled = partition.with_acquisitions(
             &share.name,
@@ -151,11 +164,16 @@ impl<B: IoBackend> SharePartitions<B> {
             |acquisitions, bounds, rules| {
                 let mut jobs = acquisitions.indexed(bounds, rules)?;
                 let wants_scan = jobs.next_scan().is_some();
-                let is_empty = !has_job_for(&mut jobs, member);
-                Some((
-                    wants_scan,
-                    is_empty.then(|| AcquireResult::Nothing(acquisitions.next_change(bounds, rules))),
-                ))
+                if has_job_for(&mut jobs, holder, limits) {
+                    return Some((wants_scan, None));
+                }
+                if jobs.needs_quarantine() {
+                    return Some((wants_scan, Some(AcquireResult::Records(Vec::new(), Vec::new()))));
+                }
+                let quarantine_end = acquisitions.quarantined_until(holder.member, bounds.now.mono);
+                let retry_at =
+                    acquisitions.next_change(bounds, rules).into_iter().chain(quarantine_end).min();
+                Some((wants_scan, Some(AcquireResult::Nothing(retry_at))))
             },
         )?;
         Ok(polled.flatten().unwrap_or_default())

@@ -15,8 +15,8 @@ mod tests;
 
 pub use acquisitions::{
     AcknowledgeType, Acquired, Acquisitions, Contact, Counts, DISCONNECT_GRACE, HELD_MAX, HeldLocks, Holder,
-    IndexedJobs, JobState, Liveness, LockExtension, Member, PartitionBounds, Scan, TIME_FOR_JOBS_MAX,
-    WorkerRisks, long_fetch_after,
+    IndexedJobs, JobState, Liveness, LockExtension, Member, PartitionBounds, QuarantineId, QuarantineStatus,
+    Scan, Suspects, TIME_FOR_JOBS_MAX, WorkerRisks, long_fetch_after,
 };
 pub use command::{Acknowledge, Command};
 pub use gaps::StoredOffsets;

@@ -47,8 +47,6 @@ pub(crate) struct HeldJobs {
     pub(crate) survived: Duration,
     /// `reserve_all_fetches` was set when the session got the jobs.
     pub(crate) is_always_reserved: bool,
-    /// The time that the locks stay beyond the grace period of a broken connection.
-    pub(crate) stagger: Duration,
     pub(crate) link: Link,
     pub(crate) observed: Observed,
 }
@@ -169,14 +167,6 @@ impl HeldJobs {
         let observed = &mut self.observed;
         (observed.may_have_left, observed.is_revoked, observed.may_be_dead) = (false, false, true);
         observed.disconnected_at = now;
-    }
-
-    /// The time for which the locks must stay even if the worker is dead.
-    pub(crate) fn staggered_for(&self, now: Mono) -> Duration {
-        if self.link != Link::Broken || self.stagger.is_zero() {
-            return Duration::ZERO;
-        }
-        self.observed.disconnected_at.plus(DISCONNECT_GRACE + self.stagger).since(now)
     }
 
     /// Notes that the worker has lost its right to send heartbeats.
@@ -306,7 +296,6 @@ mod tests {
             pause_max: TIME_FOR_JOBS_MAX,
             survived: Duration::ZERO,
             is_always_reserved: false,
-            stagger: Duration::ZERO,
             link: Link::Open,
             observed: Observed::default(),
         };

@@ -23,6 +23,7 @@ mod leader_hints;
 mod lock_keeper;
 mod login;
 mod protocol;
+mod quarantine;
 mod replica_selector;
 mod server;
 mod sessions;

@@ -109,13 +109,12 @@ impl<B: IoBackend> LockKeeper<B> {
             Some(kept) => (self.extension_for(&mut kept.jobs, status), kept.jobs.clone()),
             None => return,
         };
-        let staggered_for = jobs.staggered_for(self.backend.now());
         let (mut holds_locks, mut has_failed) = (false, false);
         for &(shard, raft_group) in &jobs.partitions {
             let request = ExtendLocks {
                 raft_group,
                 connection,
-                by_ms: by.max(staggered_for).as_millis() as u64,
+                by_ms: by.as_millis() as u64,
                 held_ms_max: jobs.held_max(raft_group, self.backend.now()).as_millis() as u64,
                 expected_ms: jobs.expected().as_millis() as u64,
                 contact: jobs.contact(),

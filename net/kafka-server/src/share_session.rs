@@ -4,6 +4,7 @@
 use crate::KafkaResult;
 use crate::held_jobs::HeldJobs;
 use crate::java_worker::JavaWorker;
+use crate::quarantine::QuarantineGuard;
 use crate::unacknowledged::Unacknowledged;
 use crate::worker_pace::WorkerPace;
 use flumen_engine::groups::ShareGroup;
@@ -61,6 +62,8 @@ pub(crate) struct ShareSession {
     /// [`HeldJobs::survived`] for its next jobs.
     pub(crate) survived: Duration,
     pub(crate) unacknowledged: Unacknowledged,
+    /// The member is to run a suspect job from this node.
+    pub(crate) quarantine: Option<QuarantineGuard>,
 }
 
 impl ShareSessions {
@@ -150,6 +153,7 @@ impl ShareSession {
             held: None,
             survived: Duration::ZERO,
             unacknowledged: Unacknowledged::default(),
+            quarantine: None,
         }
     }
 

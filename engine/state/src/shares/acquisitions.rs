@@ -5,6 +5,7 @@
 mod indexed;
 mod job_states;
 mod locks;
+mod quarantines;
 mod redelivery;
 mod reservations;
 mod worker_risks;
@@ -12,6 +13,7 @@ mod worker_risks;
 pub use indexed::{IndexedJobs, Scan};
 pub use job_states::JobState;
 pub use locks::{DISCONNECT_GRACE, HeldLocks, Liveness, LockExtension, TIME_FOR_JOBS_MAX};
+pub use quarantines::{QuarantineId, QuarantineStatus, Suspects};
 pub use reservations::{Contact, long_fetch_after};
 pub use worker_risks::WorkerRisks;
 
@@ -24,6 +26,7 @@ use crate::groups::Now;
 use crate::offset_gaps::OffsetGaps;
 use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
 use locks::InheritedLocks;
+use quarantines::Quarantines;
 use rangemap::RangeMap;
 use reservations::Reservation;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -219,6 +222,9 @@ pub struct Acquisitions {
     extended: Vec<Holder>,
     /// The unfinished records whose last delivery ended without an acknowledgement, as when a worker crashes.
     abandoned: OffsetRanges,
+    /// The jobs that may be abandoned too: they come alone, and only earlier leaders have delivered them.
+    inherited_failures: OffsetRanges,
+    quarantines: Quarantines,
     /// False while workers may hold jobs from before the queue replicated its locks.
     has_replicated_locks: bool,
     /// The locks whose reservation has changed since they were proposed.
@@ -255,10 +261,18 @@ impl Acquisitions {
             recent_risks: RecentRisks::default(),
             extended: Vec::new(),
             abandoned: OffsetRanges::default(),
+            inherited_failures: OffsetRanges::default(),
+            quarantines: Quarantines::default(),
             has_replicated_locks: false,
             changed_reservations: OffsetRanges::default(),
         };
-        ledger.runs().iter().for_each(|(range, state)| acquisitions.put(range.clone(), *state));
+        for (range, state) in ledger.runs().iter() {
+            acquisitions.put(range.clone(), *state);
+            if rules.order.by_key && matches!(state, RecordState::Released { deliveries: ALONE_AFTER.., .. })
+            {
+                acquisitions.inherited_failures.insert(range.clone());
+            }
+        }
         acquisitions
     }
 

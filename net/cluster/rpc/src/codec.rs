@@ -274,6 +274,7 @@ kinds! {
     118 AwaitParked;
     119 AnnounceRenewal;
     120 ReleaseUnreachable;
+    121 QuarantineWorker;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

@@ -60,6 +60,6 @@ pub use router::{CONTROLLER, Message, Router, needs_validation, shutting_down};
 pub use security::{ChangeSecurity, SecurityChanged};
 pub use share::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, CloseShareSession, CountShared,
-    ExtendLocks, ResetShared, ShareAcquireParams,
+    ExtendLocks, QuarantineWorker, ResetShared, ShareAcquireParams,
 };
 pub use watched_fetch::{PartitionRead, WatchedFetches};

@@ -20,7 +20,7 @@ use crate::queue::{
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, CloseShareSession, CountShared,
-    ExtendLocks, ResetShared,
+    ExtendLocks, QuarantineWorker, ResetShared,
 };
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
@@ -31,7 +31,7 @@ use flumen_engine::open_transactions::OpenTransaction;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::share_partitions::{FinishedPage, JobPage};
-use flumen_engine::shares::HeldJobs;
+use flumen_engine::shares::{HeldJobs, QuarantineStatus};
 use flumen_engine::tiering::api::{TaskResult, TierReport};
 use flumen_engine::{Acks, Appended, CompactedChunk, ReadFrom, Records, groups};
 use flumen_io::Mono;
@@ -403,6 +403,7 @@ requests! {
     CloseShareSession(CloseShareSession) -> ();
     ExtendLocks(ExtendLocks) -> bool;
     AnnounceRenewal(AnnounceRenewal) -> ();
+    QuarantineWorker(QuarantineWorker) -> QuarantineStatus;
     CountQueues(CountQueues) -> Vec<Result<QueueStatus>>;
     AcquireShared(AcquireShared) -> AcquireOutcome;
     AcknowledgeShared(AcknowledgeShared) -> ();

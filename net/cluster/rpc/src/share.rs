@@ -7,10 +7,11 @@ use crate::request::{CompleteFetch, Request};
 use crate::router::Router;
 use flumen_engine::PartitionName;
 use flumen_engine::metadata::MetadataView;
-use flumen_engine::shares::{Contact, Holder, Member, Share};
+use flumen_engine::shares::{Contact, Holder, Member, QuarantineId, Share, Suspects};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, TopicId};
+use rkyv::with::Skip;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,6 +26,9 @@ pub struct AcquireShared {
     pub acquire: Acquire,
     /// The last batch may be acquired whole, beyond the record limit.
     pub whole_batches: bool,
+    /// It is not encoded, because only the member's own node acquires records.
+    #[rkyv(with = Skip)]
+    pub suspects: Suspects,
 }
 
 /// The results of the partitions that had records or failed.
@@ -92,6 +96,21 @@ pub struct AnnounceRenewal {
     pub valid_ms: u32,
 }
 
+/// Makes partitions of an ordered queue withhold new jobs from a worker; see [`Suspects`].
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct QuarantineWorker {
+    /// The share group.
+    pub share: Box<str>,
+    /// The worker.
+    pub member: Member,
+    /// The quarantine.
+    pub id: QuarantineId,
+    /// The partitions.
+    pub raft_groups: Vec<RaftGroupId>,
+    /// The quarantine lasts for this long from now; 0 ends it.
+    pub valid_ms: u32,
+}
+
 /// Requests a share group's status in partitions; `None` where the group has not started.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct CountShared {
@@ -125,6 +144,8 @@ pub struct ShareAcquireParams {
     pub bytes_max: usize,
     /// As in [`AcquireShared`].
     pub whole_batches: bool,
+    /// As in [`AcquireShared`].
+    pub suspects: Suspects,
 }
 
 impl<B: IoBackend> Router<B> {
@@ -166,7 +187,7 @@ impl<B: IoBackend> Router<B> {
         records_max: u32,
         wait: Duration,
     ) -> AcquireShared {
-        let ShareAcquireParams { holder, bytes_max, whole_batches, .. } = *params;
+        let ShareAcquireParams { holder, bytes_max, whole_batches, suspects, .. } = *params;
         let acquire = Acquire {
             fetch_id: self.next_fetch_id(),
             raft_groups: raft_groups.to_vec(),
@@ -175,7 +196,7 @@ impl<B: IoBackend> Router<B> {
             bytes_max,
             wait,
         };
-        AcquireShared { share: params.share.clone(), acquire, whole_batches }
+        AcquireShared { share: params.share.clone(), acquire, whole_batches, suspects }
     }
 
     /// Waits until some shard has a record or an error. All shards are called, so the share group starts in
@@ -216,6 +237,21 @@ impl<B: IoBackend> Router<B> {
         fetch_ids.into_iter().for_each(|(shard, fetch_id)| {
             drop(self.backend().spawn(self.call(shard, CompleteFetch(fetch_id))))
         });
+    }
+
+    /// The partitions of a topic that have a known leader, by that leader.
+    pub fn partitions_by_leader(
+        &self,
+        view: &MetadataView,
+        topic: &str,
+    ) -> BTreeMap<(NodeId, ShardId), Vec<RaftGroupId>> {
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+        for partition in view.topic(topic).into_iter().flat_map(|topic| topic.partitions.iter()) {
+            if let Some(leader) = self.leader_of(view, partition.raft_group) {
+                by_leader.entry(leader).or_default().push(partition.raft_group);
+            }
+        }
+        by_leader
     }
 
     /// A share group's status in partitions, from their leaders.

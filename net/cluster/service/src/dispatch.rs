@@ -86,6 +86,7 @@ dispatch! {
         CloseShareSession => close_share_session,
         ExtendLocks => extend_locks,
         AnnounceRenewal => announce_renewal,
+        QuarantineWorker => quarantine_worker,
         AcknowledgeShared => acknowledge_shared,
         ReplicaReport => replica_report,
         ElectPreferred => elect,

@@ -4,7 +4,7 @@
 use crate::ShardService;
 use crate::fetch_waiter::FetchWaiter;
 use flumen_engine::share_partitions::{FinishedPage, JobPage, JobScan, PendingLocks};
-use flumen_engine::shares::{AcknowledgeType, HeldJobs, Holder, Share};
+use flumen_engine::shares::{AcknowledgeType, HeldJobs, Holder, Share, Suspects};
 use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -28,7 +28,7 @@ pub(crate) enum AcquireMode {
     /// As a member of each queue's own share group, from one partition per request.
     Native,
     /// As a member of a Kafka share group.
-    Shared { share: Share, whole_batches: bool },
+    Shared { share: Share, whole_batches: bool, suspects: Suspects },
 }
 
 impl<B: IoBackend> ShardService<B> {
@@ -135,6 +135,10 @@ impl<B: IoBackend> ShardService<B> {
             whole_batches,
             has_records: false,
             resumes: matches!(mode, AcquireMode::Shared { .. }),
+            suspects: match mode {
+                AcquireMode::Native => Suspects::Deliver,
+                AcquireMode::Shared { suspects, .. } => *suspects,
+            },
         };
         let mut pending = Vec::new();
         let reordered = match mode {

@@ -8,13 +8,13 @@ use flumen_engine::groups::{
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::oneshot::Receiver;
-use flumen_engine::shares::{AcknowledgeType, LockExtension, Share};
+use flumen_engine::shares::{AcknowledgeType, LockExtension, QuarantineStatus, Share};
 use flumen_engine::{Feature, Partition};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Kind, Result};
 use flumen_rpc::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, ChangeMetadata, CloseShareSession,
-    CountShared, ExtendLocks, QueueStatus, ResetShared, single_result,
+    CountShared, ExtendLocks, QuarantineWorker, QueueStatus, ResetShared, single_result,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -30,13 +30,13 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         request: AcquireShared,
     ) -> impl Future<Output = Result<AcquireOutcome>> + 'static {
-        let AcquireShared { share, mut acquire, whole_batches } = request;
+        let AcquireShared { share, mut acquire, whole_batches, suspects } = request;
         // It could get the jobs again that it has just accepted, so it gets none.
         if self.waiting_members.contains(acquire.holder.member) {
             acquire.raft_groups.clear();
             acquire.wait = Duration::ZERO;
         }
-        self.acquire_as(AcquireMode::Shared { share, whole_batches }, acquire)
+        self.acquire_as(AcquireMode::Shared { share, whole_batches, suspects }, acquire)
     }
 
     /// Starts a share group in all partitions at once. A group that starts at the latest offset must not skip
@@ -141,6 +141,18 @@ impl<B: IoBackend> ShardService<B> {
             self.shard.jobs().shares.mark_busy(&partition, &request.share, request.member, age, valid_for);
         }
         Ok(())
+    }
+
+    pub(crate) async fn quarantine_worker(
+        self: Rc<Self>,
+        request: QuarantineWorker,
+    ) -> Result<QuarantineStatus> {
+        let QuarantineWorker { share, member, id, raft_groups, valid_ms } = request;
+        let (shares, valid_for) = (&self.shard.jobs().shares, Duration::from_millis(valid_ms.into()));
+        let partitions = raft_groups.iter().filter_map(|id| self.partition(*id, None).ok());
+        let statuses =
+            partitions.map(|partition| shares.quarantine(&partition, &share, (member, id), valid_for));
+        Ok(statuses.fold(QuarantineStatus::default(), QuarantineStatus::merge))
     }
 
     pub(crate) async fn count_shared(

@@ -7,6 +7,7 @@ mod held_jobs;
 pub(super) mod isolation;
 mod java;
 mod other_leaders;
+mod suspects;
 mod unsent;
 
 use super::fetch::WAIT_MS_MAX;
@@ -22,7 +23,7 @@ use flumen_access::Resource;
 use flumen_engine::activity::Traffic;
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::metadata::Topic;
-use flumen_engine::shares::{Acquired, Member, Rules, Share};
+use flumen_engine::shares::{Acquired, Member, Rules, Share, Suspects};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::share::{KafkaError, SharePartition, ShareReply, ShareRequest};
@@ -33,6 +34,7 @@ use flumen_rpc::{
     AcquireOutcome, AcquiredRecords, CloseShareSession, LeaveQueue, REFUSED_WAIT, ShareAcquireParams,
     single_result,
 };
+use other_leaders::fetches_in_parallel;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -258,26 +260,7 @@ async fn acquire<B: IoBackend>(
 ) {
     let Connection { context, sessions, .. } = connection;
     let is_new = refresh_group(context, &request.group, session).await;
-    let mut by_shard = BTreeMap::<ShardId, Vec<RaftGroupId>>::new();
-    let mut names = BTreeMap::new();
-    for named in &session.partitions.clone() {
-        match (authorized_share_partition(context, Api::ShareFetch, *named), &is_new) {
-            (Ok((shard, raft_group)), _) if session.may_read(named.0) => {
-                if let Err(error) =
-                    added::open_if_added(context, &request.group, session, *named, (shard, raft_group)).await
-                {
-                    reply.part(*named).fetched = refusal(Api::ShareFetch, &error);
-                    continue;
-                }
-                by_shard.entry(shard).or_default().push(raft_group);
-                names.insert(raft_group, *named);
-            }
-            (Err(code), _) => reply.part(*named).fetched = KafkaError(code, None),
-            (_, Err(error)) => reply.part(*named).fetched = refusal(Api::ShareFetch, error),
-            // This core learned of the topic only after the group was refreshed.
-            _ => {}
-        }
-    }
+    let (by_shard, names) = readable_partitions(context, &request.group, session, &is_new, reply).await;
     session.rotation = session.rotation.wrapping_add(1);
     let terms = session.group.terms_at(UnixMillis(context.server.backend().wall_ms()));
     let requested = request.records_max.unsigned_abs();
@@ -291,6 +274,11 @@ async fn acquire<B: IoBackend>(
         records_max: if is_ordered { session.pace.limit(requested) } else { requested },
         bytes_max: context.fetch_bytes_max(request.bytes_max),
         whole_batches: request.whole_batches,
+        suspects: if is_ordered && fetches_in_parallel(context) {
+            Suspects::Report
+        } else {
+            Suspects::Deliver
+        },
     };
     if is_new == Ok(true) {
         context.router().wait_for_any(&acquire_request, &[], Duration::ZERO).await;
@@ -300,10 +288,11 @@ async fn acquire<B: IoBackend>(
         if is_whole { isolation::limit_wait(context, session, wait_of(request)) } else { Duration::ZERO };
     let wait = if is_ordered { unsent::limit_ordered_wait(session, wait) } else { wait };
     let mut found = pending.acquire_meanwhile(context, &acquire_request).await;
+    suspects::take_reports(context, session, &acquire_request, &mut found);
     if found.acquired.is_empty() {
         // The successors of the accepted jobs become ready with this commit.
         pending.finish(context, &request.group, session, reply).await;
-        found = other_leaders::acquire(context, session, &acquire_request, wait).await;
+        found = suspects::acquire(context, session, &acquire_request, wait).await;
     }
     let is_refused = found.acquired.is_empty() && !(is_whole && found.refused.is_empty());
     isolation::confirm_isolation(context, &request.group, session, &mut found.acquired, &names).await;
@@ -316,7 +305,6 @@ async fn acquire<B: IoBackend>(
     let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
     context.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
     let has_jobs = !found.acquired.is_empty();
-    let has_redelivery = is_ordered && has_redelivery(&found);
     if is_ordered {
         record_ordered_fetch(context, session, &found.acquired, &names, requested);
     }
@@ -325,12 +313,43 @@ async fn acquire<B: IoBackend>(
         java::log_if_stuck(context, request, session);
     }
     if is_ordered && has_jobs {
-        held_jobs::keep(context, request, session, has_redelivery);
+        held_jobs::keep(context, request, session);
     }
     // Back off here, because clients retry immediately after any error.
     if sessions.last_fetch_failed.replace(is_refused) && is_refused {
         context.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
     }
+}
+
+/// The session's partitions by shard, and their names in the protocol. The response gets the errors of the others.
+async fn readable_partitions<B: IoBackend>(
+    context: &RequestContext<B>,
+    group: &str,
+    session: &mut ShareSession,
+    refreshed: &Result<bool>,
+    reply: &mut ShareReply,
+) -> (BTreeMap<ShardId, Vec<RaftGroupId>>, BTreeMap<RaftGroupId, SharePartition>) {
+    let mut by_shard = BTreeMap::<ShardId, Vec<RaftGroupId>>::new();
+    let mut names = BTreeMap::new();
+    for named in &session.partitions.clone() {
+        match (authorized_share_partition(context, Api::ShareFetch, *named), refreshed) {
+            (Ok((shard, raft_group)), _) if session.may_read(named.0) => {
+                if let Err(error) =
+                    added::open_if_added(context, group, session, *named, (shard, raft_group)).await
+                {
+                    reply.part(*named).fetched = refusal(Api::ShareFetch, &error);
+                    continue;
+                }
+                by_shard.entry(shard).or_default().push(raft_group);
+                names.insert(raft_group, *named);
+            }
+            (Err(code), _) => reply.part(*named).fetched = KafkaError(code, None),
+            (_, Err(error)) => reply.part(*named).fetched = refusal(Api::ShareFetch, error),
+            // This core learned of the topic only after the group was refreshed.
+            _ => {}
+        }
+    }
+    (by_shard, names)
 }
 
 /// Updates what the session knows of an ordered queue's worker.
@@ -425,10 +444,6 @@ async fn load_group<B: IoBackend>(
     session.group = described.map(|group| group.stored).unwrap_or_default();
     session.isolation_valid_until = valid_until;
     true
-}
-
-fn has_redelivery(found: &AcquireOutcome) -> bool {
-    found.acquired.iter().flat_map(|records| &records.acquired).any(|range| range.deliveries > 1)
 }
 
 fn count_of(acquired: &[Acquired]) -> u64 {

@@ -5,11 +5,12 @@
 //! leader has yet to read.
 
 use super::locks::{extended_for, running_below};
+use super::quarantines::{Offer, Quarantines, Suspects};
 use super::redelivery::may_send_again;
 use super::reservations::Reservation;
 use super::{
-    ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, InheritedLocks, PartitionBounds, Progress,
-    Slot, not_acquired,
+    ALONE_AFTER, AT_ONCE, Acquired, Acquisitions, Counts, Holder, InheritedLocks, Member, PartitionBounds,
+    Progress, Slot, not_acquired,
 };
 use crate::offset_gaps::OffsetGaps;
 use crate::shares::job_index::{JobIndex, Phase};
@@ -104,6 +105,10 @@ impl Acquisitions {
             next: &mut self.next,
             inherited: &mut self.inherited,
             extended: &self.extended,
+            abandoned: &self.abandoned,
+            inherited_failures: &mut self.inherited_failures,
+            quarantines: &self.quarantines,
+            offer: Offer::All,
             resumed: None,
             reservation: Reservation::default(),
             delayed_from,
@@ -199,6 +204,10 @@ pub struct IndexedJobs<'a> {
     next: &'a mut Offset,
     inherited: &'a mut InheritedLocks,
     extended: &'a [Holder],
+    abandoned: &'a OffsetRanges,
+    inherited_failures: &'a mut OffsetRanges,
+    quarantines: &'a Quarantines,
+    offer: Offer,
     /// The member whose inherited jobs take the place of the ready ones.
     resumed: Option<Holder>,
     /// The reservation that new locks start with.
@@ -317,6 +326,26 @@ impl IndexedJobs<'_> {
         self.resumed = member.filter(|member| self.can_resume(*member));
     }
 
+    /// Limits the ready jobs to those that a worker's quarantines and its request allow.
+    pub fn restrict(&mut self, member: Member, suspects: Suspects) {
+        self.offer = self.quarantines.offer(member, suspects, self.bounds.now.mono);
+    }
+
+    fn is_suspect(&self, offset: Offset) -> bool {
+        (self.abandoned.contains(offset) || self.inherited_failures.contains(offset))
+            && self.index.active()[&offset].deliveries >= ALONE_AFTER
+    }
+
+    /// Whether the next job that a worker could get is suspect.
+    pub fn has_suspect(&self) -> bool {
+        self.index.ready().first().is_some_and(|first| self.is_suspect(*first) && self.capacity() > 0)
+    }
+
+    /// Whether the worker needs a quarantine for the next job.
+    pub fn needs_quarantine(&self) -> bool {
+        self.offer == Offer::UpToSuspect && self.has_suspect()
+    }
+
     /// Reserves an ordered queue's new locks from the start, so that no outage can come before their reservation.
     pub fn reserve_new_locks(&mut self) {
         if self.index.order.by_key {
@@ -358,17 +387,27 @@ impl IndexedJobs<'_> {
             })
     }
 
-    /// The jobs from `from` on that the worker can acquire now.
-    pub fn ready(&self, from: Offset) -> impl Iterator<Item = Offset> {
-        let capacity = match self.resumed {
+    /// How many more jobs may be in flight.
+    fn capacity(&self) -> usize {
+        match self.resumed {
             Some(_) => 0,
             None if self.has_unknown_key() => 0,
             None => (self.rules.window as usize).saturating_sub(self.index.count(Phase::InFlight)),
+        }
+    }
+
+    /// The jobs from `from` on that the worker can acquire now.
+    pub fn ready(&self, from: Offset) -> impl Iterator<Item = Offset> {
+        let is_offered = |offset: &Offset| match self.offer {
+            Offer::All => true,
+            Offer::UpToSuspect => !self.is_suspect(*offset),
+            Offer::OnlySuspect => self.is_suspect(*offset),
+            Offer::Nothing => false,
         };
         let inherited = self.resumed.into_iter().flat_map(|member| self.inherited_by(member));
         inherited
             .filter(move |offset| *offset >= from)
-            .chain(self.index.ready().range(from..).copied().take(capacity))
+            .chain(self.index.ready().range(from..).copied().take(self.capacity()).take_while(is_offered))
     }
 
     /// The count of a job's next delivery. One that a change of the leader has interrupted does not count.
@@ -410,6 +449,9 @@ impl IndexedJobs<'_> {
         let lock = self.rules.lock;
         for &Acquired { first, end, deliveries } in &acquired[before..] {
             self.index.mark_in_flight(first..end);
+            if deliveries > ALONE_AFTER {
+                self.inherited_failures.remove(first..end);
+            }
             if self.resumed.is_some() {
                 self.inherited.mark_sent_again(first..end);
             }

@@ -26,7 +26,7 @@ use crate::request::{
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, CloseShareSession, CountShared,
-    ExtendLocks, ResetShared,
+    ExtendLocks, QuarantineWorker, ResetShared,
 };
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
@@ -46,7 +46,7 @@ use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::share_partitions::{FinishedPage, JobPage};
 use flumen_engine::shares::Acquired;
-use flumen_engine::shares::HeldJobs;
+use flumen_engine::shares::{HeldJobs, QuarantineStatus};
 use flumen_engine::tiering::api::{TaskResult, TierReport};
 use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
@@ -120,8 +120,9 @@ archived! {
     DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
     ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs, CloseShareSession, DescribeDelivery,
     ExtendLocks, ShareMemberLiveness, ListLiveShareMembers, AnnounceRenewal, ReleaseUnreachable,
+    QuarantineWorker,
     // Responses.
-    JobPage, FinishedPage, (u64, u64), (ShareMemberStatus, HeartbeatOutage),
+    QuarantineStatus, JobPage, FinishedPage, (u64, u64), (ShareMemberStatus, HeartbeatOutage),
     (Vec<(String, ShareMemberStatus)>, HeartbeatOutage),
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,
     Vec<Result<Option<TaskResult>>>, Vec<Result<Vec<(Offset, Offset)>>>,

@@ -24,7 +24,7 @@ use crate::request::{
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, CloseShareSession, CountShared,
-    ExtendLocks, ResetShared,
+    ExtendLocks, QuarantineWorker, ResetShared,
 };
 use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
 use crate::transactions::*;
@@ -50,7 +50,8 @@ use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, 
 use flumen_engine::security::SecurityChange;
 use flumen_engine::share_partitions::{FinishedPage, JobPage, JobQuery, JobRow};
 use flumen_engine::shares::{
-    AcknowledgeType, Acquired, Contact, Counts, Holder, Member, Share, Start, Terms,
+    AcknowledgeType, Acquired, Contact, Counts, Holder, Member, QuarantineId, QuarantineStatus, Share, Start,
+    Suspects, Terms,
 };
 use flumen_engine::shares::{HeldJobs, JobState};
 use flumen_engine::tiering::api::{Task, TaskResult, TierReport, TierTotals};
@@ -80,6 +81,13 @@ fn below(rng: &mut Rng, end: u64) -> u64 {
 /// A type of which random values can be generated.
 pub(super) trait Sample {
     fn draw(rng: &mut Rng) -> Self;
+}
+
+/// It is not encoded.
+impl Sample for Suspects {
+    fn draw(_: &mut Rng) -> Suspects {
+        Suspects::default()
+    }
 }
 
 macro_rules! numbers {
@@ -146,7 +154,7 @@ wrappers! {
     TransactionNumber JoinTransaction FindOrphans ListTransactions DescribeTransaction FetchStableOffsets
     HoldMarkers
     ReleaseMarkers OpenTransactions CommittedEnds MirrorAdmin CheckSource DescribeTiers CountJobs DescribeGaps
-    PreviewRetention
+    PreviewRetention QuarantineId
 }
 structs! {
     CompactionReport {
@@ -188,6 +196,8 @@ structs! {
     CloseShareSession { raft_group connection is_buffering }
     ExtendLocks { raft_group connection by_ms held_ms_max expected_ms contact reserved_ms is_buffering }
     AnnounceRenewal { share member raft_groups age_ms valid_ms }
+    QuarantineWorker { share member id raft_groups valid_ms }
+    QuarantineStatus { holds_jobs has_suspect }
     DescribeDelivery { raft_group offset }
     ReleaseUnreachable { raft_group with_departed }
     Holder { member connection }
@@ -255,7 +265,7 @@ structs! {
     Share { name terms }
     TransactionSummary { id status producer timeout_ms started age_ms }
     TransactionReport { summary partitions groups unmarked }
-    AcquireShared { share acquire whole_batches }
+    AcquireShared { share acquire whole_batches suspects }
     AcquireOutcome { acquired refused }
     AcknowledgeShared { share acknowledge }
     CountShared { share raft_groups }

@@ -1,7 +1,7 @@
 //! The points at which a share session of an ordered queue updates its core's lock keeper.
 
 use super::java::{is_java_client, is_stuck};
-use super::other_leaders::is_librdkafka;
+use super::other_leaders::{fetches_in_parallel, is_librdkafka};
 use crate::context::RequestContext;
 use crate::held_jobs::{HeldJobs, Link, Observed};
 use crate::share_session::ShareSession;
@@ -14,18 +14,14 @@ use std::time::Duration;
 /// Java's clients close a connection that has been idle for their `connections.max.idle.ms`, nine minutes by
 /// default. The node's count can start a little later.
 const JAVA_CLOSES_AFTER: Duration = Duration::from_secs(535);
-/// The longest [`stagger`].
-const STAGGER_MAX: Duration = Duration::from_secs(30);
 
-/// The session has got jobs. `has_redelivery` says that one of them was delivered before.
+/// The session has got jobs.
 pub(super) fn keep<B: IoBackend>(
     context: &RequestContext<B>,
     request: &ShareRequest,
     session: &mut ShareSession,
-    has_redelivery: bool,
 ) {
     let lock = session.lock();
-    let brokers = brokers_in_parallel(context, &request.group);
     // These clients leave their group after their `max.poll.interval.ms`. Another one may never do so.
     let limits_pauses = is_java_client(context) || is_librdkafka(context);
     let jobs = HeldJobs {
@@ -37,25 +33,16 @@ pub(super) fn keep<B: IoBackend>(
         partitions: session.acquired_from.clone(),
         sent_at: context.server.backend().now(),
         lock,
-        time_max: session.pace.time_for_jobs(lock, brokers),
+        time_max: session.pace.time_for_jobs(lock, brokers_in_parallel(context, &request.group)),
         pause_max: if limits_pauses { HELD_MAX } else { TIME_FOR_JOBS_MAX },
         survived: session.survived,
         is_always_reserved: context.shard().live().stored.reserve_all_fetches,
-        stagger: if has_redelivery && brokers > 1 { stagger(session) } else { Duration::ZERO },
         link: Link::Open,
         observed: Observed::default(),
     };
     session.held = Some(jobs.clone());
     let safe_for = jobs.first_extension_after();
     context.server.lock_keeper.keep(session.holder.connection, jobs, safe_for);
-}
-
-/// A random delay for the redelivery of jobs that may be crashing their workers. Without it, the jobs from all
-/// leaders would reach the next worker together again, and become dead letters together.
-fn stagger(session: &ShareSession) -> Duration {
-    // The upper half of a connection id is random.
-    let fraction = (session.holder.connection >> u32::BITS) as f64 / f64::from(u32::MAX);
-    session.lock().min(STAGGER_MAX).mul_f64(fraction)
 }
 
 /// The session fetches, or renews a job.
@@ -102,7 +89,7 @@ pub(super) fn keep_after_expulsion<B: IoBackend>(context: &RequestContext<B>, se
 
 /// The number of nodes from which the worker can hold jobs at the same time.
 fn brokers_in_parallel<B: IoBackend>(context: &RequestContext<B>, queue: &str) -> u32 {
-    if context.router().is_alone() || is_librdkafka(context) {
+    if !fetches_in_parallel(context) {
         return 1;
     }
     let view = context.view();

@@ -94,14 +94,10 @@ pub(super) fn announce<B: IoBackend>(
     renewal: Renewal,
 ) {
     let view = context.view();
-    let Some(topic) = view.topic(queue).filter(|topic| topic.settings.orders_by_key()) else { return };
-    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
-    for partition in topic.partitions.iter() {
-        if let Some(leader) = context.router().leader_of(&view, partition.raft_group) {
-            by_leader.entry(leader).or_default().push(partition.raft_group);
-        }
+    if !view.topic(queue).is_some_and(|topic| topic.settings.orders_by_key()) {
+        return;
     }
-    for ((node, shard), raft_groups) in by_leader {
+    for ((node, shard), raft_groups) in context.router().partitions_by_leader(&view, queue) {
         let request = AnnounceRenewal {
             share: queue.into(),
             member: session.holder.member,

@@ -4,6 +4,7 @@ mod admin;
 mod appends;
 mod backlog;
 mod bounds;
+mod crashing_jobs;
 mod cut_off;
 mod dead_machine;
 mod failover;

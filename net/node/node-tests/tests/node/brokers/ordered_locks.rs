@@ -8,7 +8,7 @@ use flumen_kafka::codes;
 use flumen_wire::TakeRequest;
 use std::rc::Rc;
 
-async fn fixture_on(three: &Three, id: i32) -> Fixture {
+pub(super) async fn fixture_on(three: &Three, id: i32) -> Fixture {
     Fixture { backend: three.backend.clone(), admin: three.client(id).await }
 }
 
@@ -157,7 +157,7 @@ fn a_member_whose_leader_is_elected_again_gets_its_jobs_again_in_the_same_sessio
 }
 
 /// A Java member's sessions with the leaders of two partitions, and another member's session with the second.
-async fn sessions_with_two_leaders(three: &Three, jobs: [usize; 2]) -> (Vec<Member>, Member) {
+pub(super) async fn sessions_with_two_leaders(three: &Three, jobs: [usize; 2]) -> (Vec<Member>, Member) {
     let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
     three.make(topic(TOPIC, 2, 3, &settings)).await;
     three.backend.sleep(5 * SECOND).await;
@@ -191,31 +191,6 @@ fn a_job_in_a_java_members_buffer_stays_locked_while_it_renews_a_job_of_another_
             }
             assert_eq!(other.acquire(1, 0).await, [], "{second}");
         }
-    });
-}
-
-#[test]
-fn a_job_that_crashes_java_members_does_not_use_up_the_deliveries_of_another_brokers_job() {
-    on_three(31, move |three| async move {
-        let (mut sessions, _) = sessions_with_two_leaders(&three, [1, 1]).await;
-        let leaders = three.metadata(1, &[TOPIC]).await.unwrap().leaders();
-        for _ in 0..100 {
-            let (harmless, fatal) = (sessions[0].acquire(500, 0).await, sessions[1].acquire(500, 0).await);
-            if !fatal.is_empty() {
-                sessions.clear();
-                three.backend.sleep(5 * SECOND).await;
-                let next = fixture_on(&three, 1).await.member_on(three.client(1).await, TOPIC).await;
-                for (partition, leader) in (0..).zip(&leaders) {
-                    let session = next.session_for(three.client(*leader).await, partition);
-                    session.name_java().await;
-                    sessions.push(session);
-                }
-            } else if !harmless.is_empty() {
-                return assert_eq!(sessions[0].acknowledge(0, 0, &[ACCEPT]).await, 0);
-            }
-            three.backend.sleep(SECOND).await;
-        }
-        panic!("the harmless job never arrived alone");
     });
 }
 

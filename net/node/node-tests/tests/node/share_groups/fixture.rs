@@ -207,6 +207,7 @@ impl Member {
         let mut request = self.next();
         request.topics[0].partitions = vec![
             FetchPartition::default()
+                .with_partition_index(self.partitions.start)
                 .with_acknowledgement_batches(vec![batch.with_acknowledge_types(types.to_vec())]),
         ];
         request

@@ -1,0 +1,133 @@
+//! A quarantine, on the node that has a suspect job for a worker; see [`flumen_engine::shares::Suspects`].
+//!
+//! It lasts while the job's partition has a suspect job or a lock of the worker. A task extends it meanwhile, because
+//! the worker sends no request while it runs its jobs. If this node fails, the quarantine expires.
+
+use crate::server::Server;
+use flumen_engine::shares::{Member, QuarantineId, QuarantineStatus};
+use flumen_io::local::timeout;
+use flumen_io::{IoBackend, Mono};
+use flumen_model::{RaftGroupId, ShardId};
+use flumen_rpc::QuarantineWorker;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// The time between two extensions, and the longest wait for the leaders.
+const INTERVAL: Duration = Duration::from_secs(1);
+const VALID_MS: u32 = 3000;
+
+/// The state of a quarantine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// The worker holds jobs, perhaps the suspect one.
+    Busy,
+    /// The worker may get the suspect job.
+    Idle,
+    /// The job has ended, or another worker has it.
+    Over,
+}
+
+/// A quarantine. Its session shares it with the task, and can migrate to another core.
+#[derive(Debug)]
+pub(crate) struct Quarantine {
+    pub(crate) id: QuarantineId,
+    /// The partition of the suspect job.
+    pub(crate) partition: (ShardId, RaftGroupId),
+    pub(crate) since: Mono,
+    queue: Box<str>,
+    member: Member,
+    is_over: AtomicBool,
+}
+
+/// A session's quarantine, which the task ends after this is dropped.
+#[derive(Debug)]
+pub(crate) struct QuarantineGuard(pub(crate) Arc<Quarantine>);
+
+impl Drop for QuarantineGuard {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Quarantine {
+    /// The partitions learn of it with the first [`Self::extend`].
+    pub(crate) fn start<B: IoBackend>(
+        server: &Rc<Server<B>>,
+        queue: &str,
+        member: Member,
+        partition: (ShardId, RaftGroupId),
+    ) -> QuarantineGuard {
+        let backend = server.backend();
+        let quarantine = Arc::new(Quarantine {
+            id: QuarantineId(backend.entropy()),
+            partition,
+            since: backend.now(),
+            queue: queue.into(),
+            member,
+            is_over: AtomicBool::new(false),
+        });
+        drop(backend.spawn(quarantine.clone().run(server.clone())));
+        QuarantineGuard(quarantine)
+    }
+
+    async fn run<B: IoBackend>(self: Arc<Self>, server: Rc<Server<B>>) {
+        loop {
+            server.backend().sleep(INTERVAL).await;
+            if self.extend(&server).await == Stage::Over {
+                return self.end(&server).await;
+            }
+        }
+    }
+
+    /// Lets the worker get other jobs again.
+    pub(crate) async fn end<B: IoBackend>(&self, server: &Server<B>) {
+        self.is_over.store(true, Ordering::Relaxed);
+        self.send_to_leaders(server, 0).await;
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::Relaxed)
+    }
+
+    /// Extends the quarantine in all partitions of the queue, unless it is over.
+    pub(crate) async fn extend<B: IoBackend>(&self, server: &Server<B>) -> Stage {
+        if self.is_over() {
+            return Stage::Over;
+        }
+        let (shard, raft_group) = self.partition;
+        let own = server.router().call(shard, self.request(vec![raft_group], VALID_MS)).await;
+        if self.is_over() || !own.is_ok_and(|own| own.has_suspect || own.holds_jobs) {
+            return Stage::Over;
+        }
+        if self.send_to_leaders(server, VALID_MS).await.holds_jobs { Stage::Busy } else { Stage::Idle }
+    }
+
+    fn request(&self, raft_groups: Vec<RaftGroupId>, valid_ms: u32) -> QuarantineWorker {
+        QuarantineWorker {
+            share: self.queue.clone(),
+            member: self.member,
+            id: self.id,
+            raft_groups,
+            valid_ms,
+        }
+    }
+
+    /// A leader that fails or runs an earlier release is left out, so that it cannot stall the suspect job.
+    async fn send_to_leaders<B: IoBackend>(&self, server: &Server<B>, valid_ms: u32) -> QuarantineStatus {
+        let (backend, router) = (server.backend(), server.router());
+        let leaders = router.partitions_by_leader(&server.shard().view(), &self.queue);
+        let calls = Vec::from_iter(leaders.into_iter().map(|((node, shard), raft_groups)| {
+            backend.spawn(router.call_node(node, shard, self.request(raft_groups, valid_ms)))
+        }));
+        let until = backend.now().plus(INTERVAL);
+        let mut status = QuarantineStatus::default();
+        for call in calls {
+            if let Ok(Ok(more)) = timeout(backend, until.since(backend.now()), call).await {
+                status = status.merge(more);
+            }
+        }
+        status
+    }
+}

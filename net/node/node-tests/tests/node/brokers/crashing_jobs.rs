@@ -1,0 +1,137 @@
+//! Tests of a job that may be crashing the Java workers of an ordered queue. Such a worker fetches from all leaders
+//! at once, and its crash counts as a delivery of every job that it holds.
+
+use super::ordered_locks::{fixture_on, sessions_with_two_leaders};
+use crate::brokers::fixture::{SECOND, Three, on_three, others};
+use crate::share_groups::fixture::{ACCEPT, Member, RELEASE, TOPIC};
+use flumen_io::IoBackend;
+use flumen_io::local::join2;
+
+async fn leaders(three: &Three) -> Vec<i32> {
+    three.metadata(three.alive()[0], &[TOPIC]).await.unwrap().leaders()
+}
+
+/// A new worker's sessions for the two partitions.
+async fn java_worker(three: &Three) -> [Member; 2] {
+    let (node, leaders) = (three.alive()[0], leaders(three).await);
+    let member = fixture_on(three, node).await.member_on(three.client(node).await, TOPIC).await;
+    let sessions = [
+        member.session_for(three.client(leaders[0]).await, 0),
+        member.session_for(three.client(leaders[1]).await, 1),
+    ];
+    for session in &sessions {
+        session.name_java().await;
+    }
+    sessions
+}
+
+/// Creates a queue whose partition 1 has a job that has crashed two workers. Partition 0 has new jobs from offset 1 on.
+async fn queue_with_a_suspect(three: &Three) {
+    let (mut sessions, _) = sessions_with_two_leaders(three, [4, 1]).await;
+    assert_eq!(sessions[0].acquire(1, 100).await, [(0, 0, 0, 1)]);
+    assert_eq!(sessions[0].acknowledge(0, 0, &[ACCEPT]).await, 0);
+    for deliveries in 1..=2 {
+        let [_, mut session] = java_worker(three).await;
+        assert_eq!(session.acquire(500, 100).await, [(1, 0, 0, deliveries)]);
+        drop(session);
+        three.backend.sleep(7 * SECOND).await;
+    }
+}
+
+#[test]
+fn a_job_that_crashes_every_worker_does_not_use_up_the_deliveries_of_another_leaders_job() {
+    for seed in 31..35 {
+        on_three(seed, move |three| async move {
+            drop(sessions_with_two_leaders(&three, [1, 1]).await);
+            let (mut crashes, mut runs) = (0, 0);
+            let [mut first, mut second] = java_worker(&three).await;
+            for _ in 0..20 {
+                let (harmless, fatal) = join2(first.acquire(500, 500), second.acquire(500, 500)).await;
+                if !fatal.is_empty() {
+                    crashes += 1;
+                    drop((first, second));
+                    three.backend.sleep(20 * SECOND).await;
+                    [first, second] = java_worker(&three).await;
+                } else if !harmless.is_empty() {
+                    runs += 1;
+                    assert_eq!(first.acknowledge(0, 0, &[ACCEPT]).await, 0);
+                }
+            }
+            assert_eq!((crashes, runs), (5, 1), "seed {seed}");
+        });
+    }
+}
+
+#[test]
+fn a_busy_worker_gets_a_suspect_job_after_its_other_jobs_and_no_other_until_it_has_run_it() {
+    on_three(31, move |three| async move {
+        queue_with_a_suspect(&three).await;
+        let [mut backlog, mut suspect] = java_worker(&three).await;
+        assert_eq!(backlog.acquire(1, 100).await, [(0, 1, 1, 1)]);
+        assert_eq!(suspect.acquire(500, 500).await, []);
+        three.backend.sleep(8 * SECOND).await;
+        assert_eq!(backlog.accept_and_acquire(1).await, []);
+        assert_eq!(suspect.acquire(500, 0).await, [(1, 0, 0, 3)]);
+        for _ in 0..16 {
+            assert_eq!(backlog.acquire(1, 500).await, []);
+        }
+        let (next, _) = join2(backlog.acquire(1, 200), suspect.accept_and_acquire(0)).await;
+        assert_eq!(next, [(0, 2, 2, 1)]);
+    });
+}
+
+#[test]
+fn a_busy_worker_continues_once_another_has_got_the_suspect_job() {
+    on_three(31, move |three| async move {
+        queue_with_a_suspect(&three).await;
+        let [mut backlog, mut suspect] = java_worker(&three).await;
+        assert_eq!(backlog.acquire(1, 100).await, [(0, 1, 1, 1)]);
+        assert_eq!(suspect.acquire(500, 0).await, []);
+        let [_, mut idle] = java_worker(&three).await;
+        assert_eq!(idle.acquire(500, 0).await, [(1, 0, 0, 3)]);
+        assert_eq!(backlog.acknowledge(1, 1, &[ACCEPT]).await, 0);
+        assert_eq!(backlog.acquire(1, 1500).await, [(0, 2, 2, 1)]);
+    });
+}
+
+#[test]
+fn a_worker_gets_other_jobs_again_after_the_leader_of_its_suspect_job_has_died() {
+    on_three(31, move |three| async move {
+        queue_with_a_suspect(&three).await;
+        let [mut backlog, mut suspect] = java_worker(&three).await;
+        assert_eq!(suspect.acquire(500, 0).await, [(1, 0, 0, 3)]);
+        assert_eq!(backlog.acquire(1, 100).await, []);
+        three.kill(leaders(&three).await[1]);
+        three.backend.sleep(4 * SECOND).await;
+        assert_eq!(backlog.acquire(1, 100).await, [(0, 1, 1, 1)]);
+    });
+}
+
+#[test]
+fn a_job_stays_suspect_under_a_new_leader() {
+    on_three(31, move |three| async move {
+        queue_with_a_suspect(&three).await;
+        let old = leaders(&three).await[1];
+        three.kill(old);
+        three.backend.sleep(3 * SECOND).await;
+        assert!(others(old).contains(&leaders(&three).await[1]));
+        let [mut backlog, mut suspect] = java_worker(&three).await;
+        assert_eq!(suspect.acquire(500, 500).await, [(1, 0, 0, 3)]);
+        assert_eq!(backlog.acquire(1, 500).await, []);
+    });
+}
+
+#[test]
+fn jobs_that_have_merely_failed_run_beside_those_of_other_leaders() {
+    on_three(31, move |three| async move {
+        let (mut sessions, _) = sessions_with_two_leaders(&three, [1, 1]).await;
+        for deliveries in 1..=5 {
+            for (partition, session) in (0..).zip(&mut sessions) {
+                assert_eq!(session.acquire(500, 100).await, [(partition, 0, 0, deliveries)]);
+            }
+            for session in &mut sessions {
+                assert_eq!(session.acknowledge(0, 0, &[RELEASE]).await, 0);
+            }
+        }
+    });
+}
