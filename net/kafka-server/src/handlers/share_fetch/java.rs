@@ -63,8 +63,8 @@ pub(super) fn log_if_stuck<B: IoBackend>(
             member = ?request.member,
             peer = %context.peer,
             "a Java worker keeps fetching jobs but acknowledges none, so their locks expire; if its poll() returns \
-             no records, replace commitSync() with commitAsync() and restart it, otherwise raise queue.lock.ms above \
-             its longest job"
+             no records, replace commitSync() with commitAsync() and restart it, otherwise raise the lock time above \
+             its longest job (queue.lock.ms, or share.record.lock.duration.ms for a group that owns no queue)"
         );
     }
 }
