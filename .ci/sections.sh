@@ -42,6 +42,13 @@ record_skips() {
         esac
     done
 }
+# Runs Rust tests, and repeats their failures at the end, because a CI service may keep only the end of the log.
+run_tests() {
+    local code=0
+    "$@" | tee "$target/tests.txt" | record_skips || code=$?
+    [[ $code -eq 0 ]] || sed -n '/^failures:$/,/^test result: FAILED/p' "$target/tests.txt" | cut -c1-500 | tail -n 150
+    return "$code"
+}
 
 heading='' started=0 cpu_seconds=0
 section() {
