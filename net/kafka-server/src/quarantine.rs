@@ -59,6 +59,7 @@ impl Quarantine {
         member: Member,
         partition: (ShardId, RaftGroupId),
     ) -> QuarantineGuard {
+        tracing::debug!(?queue, "withholding other jobs from a Kafka worker that is to run a suspect job");
         let backend = server.backend();
         let quarantine = Arc::new(Quarantine {
             id: QuarantineId(backend.entropy()),
