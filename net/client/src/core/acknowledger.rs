@@ -7,7 +7,7 @@ use crate::core::session::{Engine, Notice, Session};
 use crate::core::worker::{AcquiredRecord, Source};
 use crate::settings::Settings;
 use bytes::Bytes;
-use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
+use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
 use flumen_wire::node::DescribeDeliveryRequest;
 use flumen_wire::{MetadataRequest, SettleRequest, Settlement, Verdict, decode_reply};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -37,6 +37,7 @@ struct Lock {
     partition: PartitionNumber,
     offset: Offset,
     end: Offset,
+    acquired_at: Moment,
 }
 
 /// The state of a lock that the application shares with the acknowledger.
@@ -83,10 +84,10 @@ pub struct Acknowledger {
     lock_ms: u64,
     renewed_at: Moment,
     refresh_at: Moment,
-    /// The nodes that have sent records to the worker, and so are reachable while they are up.
-    sources: BTreeSet<NodeId>,
-    /// The leader that the last renewal found never reached.
-    unreached: Option<NodeId>,
+    /// When to check whether the leaders respond.
+    check_at: Moment,
+    /// Since when the worker has got records directly from their leaders, while this session uses a proxy.
+    direct_since: Option<Moment>,
 }
 
 impl Acknowledger {
@@ -107,8 +108,8 @@ impl Acknowledger {
             lock_ms: LOCK_MS_DEFAULT,
             renewed_at: Moment::default(),
             refresh_at: Moment::default(),
-            sources: BTreeSet::new(),
-            unreached: None,
+            check_at: Moment::default(),
+            direct_since: None,
         })
     }
 
@@ -129,9 +130,13 @@ impl Acknowledger {
         now: Moment,
     ) {
         match source {
-            Source::Leader(node) => _ = self.sources.insert(*node),
+            Source::Leader if self.session.uses_proxy() => self.try_to_leave_proxy(now),
+            Source::Leader => {}
             // The session would need seconds to find that out itself, and the lock can be shorter.
-            Source::Proxy(nodes) => self.session.adopt_proxy(nodes, now),
+            Source::Proxy(nodes) => {
+                self.direct_since = None;
+                self.session.adopt_proxy(nodes, now);
+            }
         }
         if self.held.is_empty() {
             self.renewed_at = now;
@@ -139,9 +144,25 @@ impl Acknowledger {
         let partition = record.partition;
         let offset = record.offset;
         self.held.push_back((
-            Lock { raft_group: *raft_group, partition, offset, end: offset.plus(1) },
+            Lock { raft_group: *raft_group, partition, offset, end: offset.plus(1), acquired_at: now },
             token.as_ref().map(Arc::downgrade),
         ));
+    }
+
+    /// Stops proxying once the worker has finished all records whose leaders may be unreachable.
+    fn try_to_leave_proxy(&mut self, now: Moment) {
+        let since = *self.direct_since.get_or_insert(now);
+        self.forget_dropped();
+        let held = self.held.iter().map(|(lock, _)| lock);
+        if held.chain(self.unanswered()).all(|lock| lock.acquired_at >= since) {
+            self.direct_since = None;
+            self.session.leave_proxy(now);
+        }
+    }
+
+    /// The locks whose acknowledgement or renewal has no response yet.
+    fn unanswered(&self) -> impl Iterator<Item = &Lock> {
+        self.sent.iter().map(|(_, lock, _)| lock).chain(self.calls.values().map(|(lock, _)| lock))
     }
 
     fn forget_dropped(&mut self) {
@@ -301,32 +322,35 @@ impl Acknowledger {
         }
     }
 
+    fn renewal_interval(&self) -> Duration {
+        (Duration::from_millis(self.lock_ms) / RENEWALS).min(RENEWAL_INTERVAL_MAX)
+    }
+
     fn renew_at(&self) -> Option<Moment> {
-        let interval = (Duration::from_millis(self.lock_ms) / RENEWALS).min(RENEWAL_INTERVAL_MAX);
-        (!self.held.is_empty()).then(|| self.renewed_at.plus(interval))
+        (!self.held.is_empty()).then(|| self.renewed_at.plus(self.renewal_interval()))
+    }
+
+    fn check_at(&self) -> Option<Moment> {
+        self.unanswered().next().map(|_| self.check_at)
     }
 
     fn refresh_at(&self) -> Option<Moment> {
         (!self.held.is_empty()).then_some(self.refresh_at)
     }
 
-    /// Falls back to proxying if a new leader of a held record has stayed out of reach since the last renewal. That
-    /// leader grants only one lock time.
-    fn check_new_leaders(&mut self, now: Moment) {
-        let unreached = self.held.iter().find_map(|(lock, _)| {
-            let leader = self.session.routes().endpoint(lock.raft_group)?;
-            (!self.sources.contains(&leader.node) && !self.session.reach(leader, now)).then_some(leader.node)
-        });
-        if unreached.is_some() && unreached == self.unreached {
-            self.session.fall_back_to_proxy(now);
-        }
-        self.unreached = unreached;
+    /// Falls back to proxying if a leader has not responded for a renewal interval, so that another node can renew
+    /// its locks in time.
+    fn check_leaders(&mut self, now: Moment) {
+        let interval = self.renewal_interval() / 2;
+        self.check_at = now.plus(interval);
+        let raft_groups = self.unanswered().map(|lock| lock.raft_group);
+        let leader = self.session.unresponsive_leader(raft_groups, interval, now);
+        self.session.check_unresponsive(leader, now);
     }
 
     fn renew_all(&mut self, now: Moment) {
         self.renewed_at = now;
         self.forget_dropped();
-        self.check_new_leaders(now);
         for token in self.held.iter().filter_map(|(_, token)| token.as_ref()?.upgrade()) {
             token.was_renewed.store(true, Ordering::Relaxed);
         }
@@ -371,10 +395,18 @@ impl Engine for Acknowledger {
         if self.renew_at().is_some_and(|at| at <= now) {
             self.renew_all(now);
         }
+        match self.check_at() {
+            Some(at) if at <= now => self.check_leaders(now),
+            Some(_) => {}
+            None => self.session.check_unresponsive(None, now),
+        }
         self.session.routes().forget_absent();
     }
 
     fn deadline(&self, now: Moment) -> Option<Moment> {
-        earlier(earlier(self.renew_at(), self.refresh_at()), self.session.deadline(now))
+        earlier(
+            earlier(self.renew_at(), self.refresh_at()),
+            earlier(self.check_at(), self.session.deadline(now)),
+        )
     }
 }

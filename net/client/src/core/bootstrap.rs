@@ -44,9 +44,9 @@ impl BootstrapNodes {
         self.at = self.all.iter().position(|one| Some(one) == now.as_ref()).unwrap_or(0);
     }
 
-    /// Leaves the advertised addresses out of a failover from now on. [`Self::other`] still has them.
-    pub(crate) fn doubt_advertised(&mut self) {
-        self.doubts_advertised = true;
+    /// Leaves the advertised addresses out of a failover, or includes them again. [`Self::other`] always has them.
+    pub(crate) fn doubt_advertised(&mut self, doubts: bool) {
+        self.doubts_advertised = doubts;
     }
 
     /// The configured addresses, and then the advertised ones.

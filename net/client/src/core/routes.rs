@@ -176,6 +176,11 @@ impl Routes {
         Some(if is_bootstrap || !is_known { Endpoint::bootstrap(place.shard) } else { place })
     }
 
+    /// Whether the bootstrap node knows a leader of a partition.
+    pub(crate) fn has_leader(&self, raft_group: RaftGroupId) -> bool {
+        !self.leaderless.contains(&raft_group)
+    }
+
     /// A node's advertised address, if any.
     pub(crate) fn address(&self, node: NodeId) -> Option<Arc<str>> {
         self.nodes.get(&node).cloned()

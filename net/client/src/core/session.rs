@@ -4,6 +4,7 @@
 //! session does not interpret batches or subscriptions.
 
 mod disconnect;
+mod proxy;
 mod silence;
 
 use crate::core::backoff::Rng;
@@ -28,6 +29,7 @@ use flumen_wire::{
     FrameKind, HelloReply, HelloRequest, MetadataRequest, ProduceReply, Push, Request, RoutesRequest,
     decode_reply,
 };
+use proxy::Unresponsive;
 pub(crate) use silence::PROBE_INTERVAL;
 use silence::{STANDBY, Standby};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -79,6 +81,8 @@ pub struct Session {
     missed: BTreeMap<NodeId, Moment>,
     /// The leaders are unreachable from this client, so the bootstrap node proxies all requests.
     uses_proxy: bool,
+    /// The result of the engine's last check of its leaders.
+    unresponsive: Option<Unresponsive>,
     /// The metadata refresh in flight, and the topics that it requested.
     refresh: Option<(CallId, Vec<String>)>,
     calls: Calls,
@@ -119,6 +123,7 @@ impl Session {
             reached: BTreeSet::new(),
             missed: BTreeMap::new(),
             uses_proxy: false,
+            unresponsive: None,
             refresh: None,
             calls: Calls::default(),
             batch_error: None,

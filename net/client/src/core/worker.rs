@@ -13,7 +13,7 @@ use crate::record::Record;
 use crate::security::is_security_refusal;
 use crate::settings::Settings;
 use bytes::Bytes;
-use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, RaftGroupId, Result};
+use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::{LentRecords, SettleRequest, Settlement, TakeReply, TakeRequest, Verdict};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -61,7 +61,7 @@ pub struct AcquiredRecord {
 /// The way by which a record has reached the worker. Its acknowledgement can take the same one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    Leader(NodeId),
+    Leader,
     /// The addresses of all nodes, which a proxy does not name.
     Proxy(Arc<[Arc<str>]>),
 }
@@ -207,6 +207,7 @@ impl WorkerEngine {
         if now >= self.refresh_at {
             self.refresh_at = now.plus(REFRESH_INTERVAL);
             self.session.routes().invalidate();
+            self.check_leaders(now);
         }
         let raft_groups = &mut self.scratch.raft_groups;
         match self.session.routes().topic(&self.queue) {
@@ -244,6 +245,14 @@ impl WorkerEngine {
             }
         }
         self.scratch.leaders = leaders;
+    }
+
+    /// Falls back to proxying if a leader has not responded between two refreshes. Its jobs could wait indefinitely.
+    fn check_leaders(&mut self, now: Moment) {
+        let raft_groups = self.session.routes().known(&self.queue).map(|topic| topic.partitions.clone());
+        let leader =
+            self.session.unresponsive_leader(raft_groups.into_iter().flatten(), REFRESH_INTERVAL, now);
+        self.session.check_unresponsive(leader, now);
     }
 
     /// How long a leader may hold a request. In a cluster, a longer wait would hide a silent node, and delay
@@ -321,7 +330,7 @@ impl WorkerEngine {
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
         let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
         let InFlight { place, .. } = self.in_flight.swap_remove(index);
-        let source = self.session.proxy_addresses().map_or(Source::Leader(place.node), Source::Proxy);
+        let source = self.session.proxy_addresses().map_or(Source::Leader, Source::Proxy);
         match result.and_then(|body| self.unpack(&body, source)) {
             Ok(()) => {}
             Err(error) if is_retriable(&error) && matches!(id, RequestId::Correlation(..)) => {
@@ -473,9 +482,7 @@ mod tests {
         reply.extend_from_slice(&batches);
 
         let mut worker = WorkerEngine::new(Settings::default(), "q", 1, WorkerSettings::default()).unwrap();
-        let error = worker
-            .unpack(&reply.freeze().slice(FRAME_HEADER_BYTES..), Source::Leader(NodeId(1)))
-            .unwrap_err();
+        let error = worker.unpack(&reply.freeze().slice(FRAME_HEADER_BYTES..), Source::Leader).unwrap_err();
         assert_eq!(error.code, Code::BatchTooLarge);
         assert_eq!(worker.buffered(), [(RaftGroupId(9), Offset(0)), (RaftGroupId(9), Offset(2))]);
     }

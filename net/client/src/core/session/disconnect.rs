@@ -1,17 +1,10 @@
-//! What a session does when a connection ends: it reconnects, fails over, falls back to proxying, or gives
-//! up.
+//! What a session does when a connection ends: it reconnects, fails over, or gives up.
 
 use super::{Notice, STANDBY, Session};
 use crate::core::link::{BOOTSTRAP, Endpoint};
 use crate::core::moment::Moment;
 use crate::security::is_security_refusal;
 use flumen_model::{Code, Error};
-use std::sync::Arc;
-use std::time::Duration;
-
-/// A leader that was never reached and is still reported after this time is alive but unreachable from this
-/// client. An election takes less time.
-const PROXY_FALLBACK_AFTER: Duration = Duration::from_secs(3);
 
 impl Session {
     /// Closes a connection from this side.
@@ -78,49 +71,6 @@ impl Session {
         if !self.reached.contains(&place.node) {
             self.missed.entry(place.node).or_insert(began);
         }
-    }
-
-    /// Whether an endpoint's node has ever been reached, so that it cannot cause the fallback to proxying.
-    /// Otherwise this connects to it.
-    pub(crate) fn reach(&mut self, place: Endpoint, now: Moment) -> bool {
-        let is_reached = place.node == BOOTSTRAP || self.reached.contains(&place.node);
-        if !is_reached {
-            self.link(place, now);
-        }
-        is_reached
-    }
-
-    /// Falls back to proxying if a reported leader has never been reachable for a while, perhaps because of NAT.
-    pub(super) fn check_unreachable_leaders(&mut self, now: Moment) {
-        self.missed.retain(|node, _| self.routes.is_named(*node) && !self.reached.contains(node));
-        if self.missed.values().any(|since| since.until(now) >= PROXY_FALLBACK_AFTER) {
-            self.fall_back_to_proxy(now);
-        }
-    }
-
-    /// The addresses of the nodes that could proxy, if the session has fallen back to that.
-    pub(crate) fn proxy_addresses(&self) -> Option<Arc<[Arc<str>]>> {
-        self.uses_proxy.then(|| self.bootstrap.addresses().into())
-    }
-
-    /// Falls back to proxying because another session of this client has, with its [`Self::proxy_addresses`].
-    pub(crate) fn adopt_proxy(&mut self, addresses: &[Arc<str>], now: Moment) {
-        if !self.uses_proxy {
-            self.bootstrap.learn(addresses.iter());
-            self.fall_back_to_proxy(now);
-        }
-    }
-
-    /// Lets the bootstrap node forward all requests, as for clients of protocol version 1.
-    pub(crate) fn fall_back_to_proxy(&mut self, now: Moment) {
-        self.uses_proxy = true;
-        self.bootstrap.doubt_advertised();
-        self.routes.use_proxy();
-        let error = Error::new(
-            Code::Closed,
-            "a leader is unreachable or refuses the login; routing all requests through one node",
-        );
-        self.drop_links(|_| true, &error, true, now);
     }
 
     pub(super) fn drop_links(

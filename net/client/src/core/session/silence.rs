@@ -26,7 +26,7 @@ use std::time::Duration;
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The placeholder endpoint of the standby connection. It sorts last, and no engine uses it.
 pub(super) const STANDBY: Endpoint = Endpoint { node: NodeId(u32::MAX), shard: ShardId(0) };
-const PRIMARY: Endpoint = Endpoint { node: BOOTSTRAP, shard: ShardId(0) };
+pub(super) const PRIMARY: Endpoint = Endpoint { node: BOOTSTRAP, shard: ShardId(0) };
 const DOUBLINGS_MAX: u32 = 10;
 
 /// The state of the search for a node that responds.

@@ -7,6 +7,7 @@ use flumen_client::core::acknowledger::Acknowledger;
 use flumen_client::core::worker::{AcquiredRecord, WorkerEngine};
 use flumen_client::{Settings, WorkerSettings};
 use flumen_io::IoBackend;
+use flumen_model::Offset;
 use flumen_wire::CreateTopicRequest;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -40,21 +41,35 @@ fn start_acquirer(nodes: &Nodes, servers: &[usize], id: u64) -> Rc<Client<Worker
 /// A worker that renews its job until this is dropped.
 struct Worker {
     acquirer: Rc<Client<WorkerEngine>>,
-    _job: AcquiredRecord,
+    acknowledger: Rc<Client<Acknowledger>>,
+    job: AcquiredRecord,
+}
+
+impl Worker {
+    /// Acquires another job, and stops renewing the earlier one.
+    async fn run_next(&mut self, nodes: &Nodes) {
+        self.job = next_job(nodes, &self.acquirer).await;
+        self.acknowledger.act(|engine, now| engine.hold_with_token(&mut self.job, now));
+    }
+}
+
+async fn next_job(nodes: &Nodes, acquirer: &Client<WorkerEngine>) -> AcquiredRecord {
+    for _ in 0..2000 {
+        if let Some(job) = acquirer.act(|engine, _| engine.next_record()) {
+            return job.unwrap();
+        }
+        nodes.backend.sleep(Duration::from_millis(10)).await;
+    }
+    panic!("the worker has got no job in 20 s");
 }
 
 async fn run_job(nodes: &Nodes, servers: &[usize]) -> Worker {
     let acquirer = start_acquirer(nodes, servers, 1);
     let acknowledger = Acknowledger::new(Settings::default(), "t", 1).unwrap();
     let acknowledger = Client::start(&nodes.backend, &addresses(nodes, servers), acknowledger);
-    let mut job = loop {
-        match acquirer.act(|engine, _| engine.next_record()) {
-            Some(job) => break job.unwrap(),
-            None => nodes.backend.sleep(Duration::from_millis(10)).await,
-        }
-    };
+    let mut job = next_job(nodes, &acquirer).await;
     acknowledger.act(|engine, now| engine.hold_with_token(&mut job, now));
-    Worker { acquirer, _job: job }
+    Worker { acquirer, acknowledger, job }
 }
 
 async fn assert_stays_locked(nodes: &Nodes, worker: &Worker, servers: &[usize]) {
@@ -150,5 +165,73 @@ fn a_worker_behind_a_firewall_reconnects_to_its_server_without_waiting_for_the_o
         nodes.backend.sleep(3 * SECOND).await;
         nodes.reset_clients(server);
         assert_stays_locked(&nodes, &worker, &[server]).await;
+    });
+}
+
+/// Cuts the clients off from a node. With `resets`, the node notices that at once.
+fn lose_path(nodes: &Nodes, node: usize, resets: bool) {
+    if resets {
+        nodes.reset_clients(node);
+    }
+    nodes.hide_from_clients(node);
+}
+
+#[test]
+fn a_worker_keeps_its_lock_when_it_loses_the_path_to_the_leader() {
+    // The distance of its server from the leader, and its lock.
+    for (distance, lock_ms) in [(1, 500), (1, 30_000), (0, 3000), (0, 30_000)] {
+        for (resets, phase) in [false, true].into_iter().flat_map(|resets| [(resets, 0), (resets, 1)]) {
+            on_three(5, move |nodes| async move {
+                let leader = queue_with_a_job(&nodes, lock_ms).await;
+                let worker = run_job(&nodes, &[leader + distance]).await;
+                nodes.backend.sleep(3 * SECOND + SECOND * 11 / 10 * phase).await;
+                lose_path(&nodes, leader, resets);
+                nodes.backend.sleep(35 * SECOND).await;
+                let case = format!("{distance} {lock_ms} {resets} {phase}");
+                nodes.cluster.heal_links();
+                let rival = start_acquirer(&nodes, &[leader], 2);
+                for _ in 0..30 {
+                    assert!(
+                        rival.act(|engine, _| engine.next_record()).is_none(),
+                        "{case}: the lock has expired"
+                    );
+                    nodes.backend.sleep(SECOND / 10).await;
+                }
+                drop(worker);
+            });
+        }
+    }
+}
+
+#[test]
+fn a_worker_gets_new_jobs_after_it_has_lost_the_path_to_the_leader() {
+    for resets in [false, true] {
+        on_three(5, move |nodes| async move {
+            let leader = queue_with_a_job(&nodes, 30_000).await;
+            let mut worker = run_job(&nodes, &[leader + 1]).await;
+            let (other, raft_group) = nodes.home((leader + 1) % 3, "t").await;
+            lose_path(&nodes, leader, resets);
+            other.produce(raft_group, &["b"]).await.unwrap();
+            worker.run_next(&nodes).await;
+        });
+    }
+}
+
+#[test]
+fn a_worker_acknowledges_directly_again_once_it_gets_jobs_from_the_leader() {
+    on_three(5, |nodes| async move {
+        let leader = queue_with_a_job(&nodes, 1500).await;
+        let mut worker = run_job(&nodes, &[leader + 1]).await;
+        let (other, raft_group) = nodes.home((leader + 1) % 3, "t").await;
+        nodes.backend.sleep(SECOND).await;
+        lose_path(&nodes, leader, true);
+        nodes.backend.sleep(3 * SECOND).await;
+        nodes.cluster.heal_links();
+        assert!(!worker.acknowledger.talks_to(nodes.native(leader)));
+        other.produce(raft_group, &["b"]).await.unwrap();
+        worker.run_next(&nodes).await;
+        assert_eq!(worker.job.record.offset, Offset(1));
+        nodes.backend.sleep(SECOND).await;
+        assert!(worker.acknowledger.talks_to(nodes.native(leader)));
     });
 }
