@@ -21,6 +21,10 @@ use std::time::Duration;
 
 /// Acquired records wait this long for the application before they are returned.
 const BUFFER_TIMEOUT: Duration = Duration::from_millis(500);
+/// From this delivery on, the leader delivers a record alone.
+const ALONE_FROM: u8 = 3;
+/// The longest time for which the other leaders wait during a [`HeadStart`].
+const HEAD_START_MAX: Duration = Duration::from_millis(500);
 /// The interval of metadata refreshes, and the longest wait of a request. Both delay the use of an added
 /// partition.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,7 +38,8 @@ const MISSING_BACKOFF: Duration = Duration::from_millis(200);
 pub struct WorkerSettings {
     /// The maximum number of records to acquire at once: more gives higher throughput, and fewer is fairer to
     /// other workers. Records that the application has not fetched after half a second go back to the queue,
-    /// which does not count as a delivery.
+    /// which does not count as a delivery. From its third delivery on, a record does so as soon as the application
+    /// has fetched another.
     pub records_max: u32,
     /// The maximum number of bytes to acquire at once; one batch is returned even if it is larger.
     pub bytes_max: u32,
@@ -88,6 +93,15 @@ enum RequestId {
     Correlation(Endpoint, u32),
 }
 
+/// The partition of a returned record that is delivered alone. The next request is for that partition only, or the
+/// record would wait for as long as a faster leader has a backlog.
+#[derive(Clone, Copy, Debug)]
+struct HeadStart {
+    raft_group: RaftGroupId,
+    /// `None` until the application wants a record.
+    until: Option<Moment>,
+}
+
 /// Memory that each request and response reuses.
 #[derive(Debug, Default)]
 struct Scratch {
@@ -116,6 +130,9 @@ pub struct WorkerEngine {
     acquired: VecDeque<Result<AcquiredRecord>>,
     /// When the records in `acquired` are returned.
     return_at: Option<Moment>,
+    /// `acquired` may have a record that is delivered alone.
+    has_alone: bool,
+    head_start: Option<HeadStart>,
     refresh_at: Moment,
     /// No request is sent before this time.
     retry_at: Moment,
@@ -142,6 +159,8 @@ impl WorkerEngine {
             returning: BTreeMap::new(),
             acquired: VecDeque::new(),
             return_at: None,
+            has_alone: false,
+            head_start: None,
             refresh_at: Moment::default().plus(REFRESH_INTERVAL),
             retry_at: Moment::default(),
             presence: Presence::NeverSeen,
@@ -234,6 +253,10 @@ impl WorkerEngine {
             }
             self.has_started = !leaders.is_empty();
         }
+        self.head_start.take_if(|start| now >= *start.until.get_or_insert(now.plus(HEAD_START_MAX)));
+        if let Some(start) = self.head_start {
+            leaders.retain(|(.., raft_group)| *raft_group == start.raft_group);
+        }
         leaders.sort_unstable();
         for led in leaders.chunk_by(|one, next| one.0 == next.0) {
             let place = led[0].0;
@@ -263,7 +286,7 @@ impl WorkerEngine {
     }
 
     fn send_request(&mut self, place: Endpoint, raft_groups: impl Iterator<Item = RaftGroupId>, now: Moment) {
-        let wait = self.long_poll();
+        let wait = if self.head_start.is_some() { Duration::ZERO } else { self.long_poll() };
         let mut request = TakeRequest {
             groups: std::mem::take(&mut self.scratch.raft_groups),
             worker: self.worker,
@@ -316,20 +339,40 @@ impl WorkerEngine {
         if now < *self.return_at.get_or_insert(now.plus(BUFFER_TIMEOUT)) {
             return;
         }
-        for (raft_group, settlements) in coalesce_ranges(self.buffered(), Verdict::Return) {
+        self.return_records(|_| true, now);
+        self.return_at = None;
+        self.is_wanted = false;
+    }
+
+    /// Returns the buffered records that are delivered alone as soon as the application has taken another. If that one
+    /// crashed the worker, it would use up their last deliveries.
+    fn return_alone(&mut self, now: Moment) {
+        if self.has_alone && !self.is_wanted {
+            self.has_alone = false;
+            let is_alone = |acquired: &AcquiredRecord| acquired.deliveries >= ALONE_FROM;
+            if let Some(first) = self.acquired.iter().flatten().find(|acquired| is_alone(acquired)) {
+                self.head_start = Some(HeadStart { raft_group: first.raft_group, until: None });
+                self.return_records(is_alone, now);
+            }
+        }
+    }
+
+    fn return_records(&mut self, which: impl Fn(&AcquiredRecord) -> bool, now: Moment) {
+        let returned = self.acquired.iter().flatten().filter(|acquired| which(acquired));
+        let returned = returned.map(|acquired| (acquired.raft_group, acquired.record.offset)).collect();
+        for (raft_group, settlements) in coalesce_ranges(returned, Verdict::Return) {
             let route = Route::Leader { topic: self.queue.to_string(), raft_group };
             let request = SettleRequest { group: raft_group, worker: self.worker, settlements };
             // The leader releases the records of a lost connection by itself.
             self.returning.insert(self.session.call(request, route, OnLoss::Fail, now), raft_group);
         }
-        self.acquired.retain(Result::is_err);
-        self.return_at = None;
-        self.is_wanted = false;
+        self.acquired.retain(|next| !next.as_ref().is_ok_and(&which));
     }
 
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
         let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
         let InFlight { place, .. } = self.in_flight.swap_remove(index);
+        self.head_start.take_if(|start| self.session.routes().endpoint(start.raft_group) == Some(place));
         let source = self.session.proxy_addresses().map_or(Source::Leader, Source::Proxy);
         match result.and_then(|body| self.unpack(&body, source)) {
             Ok(()) => {}
@@ -376,6 +419,7 @@ impl WorkerEngine {
             while ranges.next_if(|range| range.end <= record.offset).is_some() {}
             if let Some(own) = ranges.peek().filter(|range| range.first <= record.offset) {
                 let deliveries = own.deliveries;
+                self.has_alone |= deliveries >= ALONE_FROM;
                 self.acquired.push_back(Ok(AcquiredRecord {
                     raft_group: reply.group,
                     record,
@@ -422,6 +466,7 @@ impl Engine for WorkerEngine {
                 _ => {}
             }
         }
+        self.return_alone(now);
         self.return_unfetched(now);
         if self.is_wanted && self.acquired.is_empty() {
             self.session.resume();
@@ -435,7 +480,8 @@ impl Engine for WorkerEngine {
 
     fn deadline(&self, now: Moment) -> Option<Moment> {
         let retry = Some(self.retry_at).filter(|at| *at > now);
-        earlier(self.session.deadline(now), earlier(self.return_at, retry))
+        let head_start = self.head_start.and_then(|start| start.until).filter(|until| *until > now);
+        earlier(earlier(self.session.deadline(now), head_start), earlier(self.return_at, retry))
     }
 }
 

@@ -140,6 +140,15 @@ impl Nodes {
         self.cluster.set_links(&self.cluster.outside(), &self.machines[node], Link::CUT);
     }
 
+    /// Delays the packets between the clients and a node.
+    pub fn delay_clients(&self, node: usize, delay: Duration) {
+        self.cluster.set_links(
+            &self.cluster.outside(),
+            &self.machines[node],
+            Link { delay, ..Link::default() },
+        );
+    }
+
     /// Resets the clients' connections to a node.
     pub fn reset_clients(&self, node: usize) {
         self.cluster.reset_connections(&self.cluster.outside(), &self.machines[node]);

@@ -3,7 +3,10 @@
 
 use crate::common::{NativeClient, values_of};
 use crate::native_cluster::call_with_retry;
+use crate::native_cluster::client::Client;
 use crate::native_cluster::nodes::{Nodes, on_three};
+use flumen_client::core::worker::{AcquiredRecord, WorkerEngine};
+use flumen_client::{Settings, WorkerSettings};
 use flumen_io::IoBackend;
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{Code, Offset, RaftGroupId, UnixMillis};
@@ -176,4 +179,86 @@ fn after_a_failover_only_the_keys_of_running_jobs_wait() {
         }
         assert!(matches!(deliveries[..], [(2, 1, 0), (1, 1, 5..=10), (3, 1, 15)]), "{deliveries:?}");
     });
+}
+
+/// The partition must be empty.
+async fn connect_to_leader(nodes: &Nodes, raft_group: RaftGroupId) -> Rc<NativeClient> {
+    nodes.backend.sleep(Duration::from_secs(1)).await;
+    for (node, shard) in (0..3).flat_map(|node| [(node, 0), (node, 1)]) {
+        let connection = NativeClient::connect_newest_to(&nodes.backend, nodes.native(node), shard).await;
+        let take = TakeRequest { wait_ms: 0, ..take(raft_group, 1) };
+        if connection.call(&take).await.is_ok() {
+            return connection;
+        }
+    }
+    panic!("the partition has no leader");
+}
+
+/// Creates a queue whose two partitions have a record that is due for its third delivery. Returns connections to
+/// their leaders.
+async fn queue_with_two_failed_records(nodes: &Nodes) -> Vec<(RaftGroupId, Rc<NativeClient>)> {
+    let settings =
+        [("queue", "true"), ("queue.retry.ms", "0")].map(|(key, value)| (key.into(), value.into()));
+    let create = CreateTopicRequest { name: "jobs".into(), partitions: 2, settings: settings.into() };
+    let admin = nodes.connect(0, 0).await;
+    call_with_retry(nodes, &admin, &create).await.unwrap();
+    let metadata = admin.call(&MetadataRequest { topics: vec!["jobs".into()] }).await.unwrap();
+    let mut leaders = Vec::new();
+    for group in metadata.topics[0].partitions.iter().map(|partition| partition.group) {
+        let connection = connect_to_leader(nodes, group).await;
+        let produce = ProduceRequest { group, acks: Acks::Quorum, batch: crate::common::batch(&["a"]) };
+        connection.call(&produce).await.unwrap();
+        for _ in 0..2 {
+            connection.call(&take(group, 1)).await.unwrap();
+            let release = Settlement { first: Offset(0), end: Offset(1), verdict: Verdict::Release(None) };
+            connection.call(&SettleRequest { group, worker: 1, settlements: vec![release] }).await.unwrap();
+        }
+        leaders.push((group, connection));
+    }
+    leaders
+}
+
+fn start_worker(nodes: &Nodes, id: u64) -> Rc<Client<WorkerEngine>> {
+    let engine = WorkerEngine::new(Settings::default(), "jobs", id, WorkerSettings::default());
+    Client::start(&nodes.backend, &nodes.native(0).to_string(), engine.unwrap())
+}
+
+async fn next_record(worker: &Client<WorkerEngine>) -> AcquiredRecord {
+    for _ in 0..200 {
+        if let Some(record) = worker.act(|engine, _| engine.next_record()) {
+            return record.unwrap();
+        }
+        worker.news().await;
+    }
+    panic!("no record has arrived in 200 ms");
+}
+
+#[test]
+fn a_busy_worker_at_once_returns_a_record_that_is_delivered_alone() {
+    on_three(0, |nodes| async move {
+        queue_with_two_failed_records(&nodes).await;
+        let busy = start_worker(&nodes, 2);
+        assert_eq!(next_record(&busy).await.deliveries, 3);
+        assert_eq!(next_record(&start_worker(&nodes, 3)).await.deliveries, 3);
+    });
+}
+
+#[test]
+fn a_record_that_is_delivered_alone_does_not_wait_for_the_backlog_of_a_faster_leader() {
+    for slow in 0..3 {
+        on_three(0, move |nodes| async move {
+            for (group, connection) in queue_with_two_failed_records(&nodes).await {
+                let batch = crate::common::batch(&["b"; 200]);
+                connection.call(&ProduceRequest { group, acks: Acks::Quorum, batch }).await.unwrap();
+            }
+            let worker = start_worker(&nodes, 2);
+            nodes.delay_clients(slow, Duration::from_millis(2));
+            let mut alone = 0;
+            for _ in 0..100 {
+                alone += u32::from(next_record(&worker).await.deliveries == 3);
+                nodes.backend.sleep(Duration::from_millis(10)).await;
+            }
+            assert_eq!(alone, 2, "node {slow}");
+        });
+    }
 }
