@@ -24,6 +24,12 @@ impl LockExpiries {
         times.push_front(now);
     }
 
+    /// Notes an expiry in the buffer of a Java client. Two are enough for a warning, because each takes up to two lock
+    /// times, and a stuck client never recovers.
+    pub(super) fn record_buffered(&mut self, raft_group: RaftGroupId, now: Mono) {
+        (0..TIMES.div_ceil(2)).for_each(|_| self.record(raft_group, now));
+    }
+
     /// Notes that a lock is extended beyond its time. That counts as one expiry per `lock`.
     pub(super) fn record_exceeded(&mut self, raft_group: RaftGroupId, lock: Duration, now: Mono) {
         let last = self.0.get(&raft_group).and_then(VecDeque::front);

@@ -68,12 +68,16 @@ impl<B: IoBackend> SharePartitions<B> {
             }
             let states = acquisitions.expired(ended, rules, now);
             acquisitions.mark_abandoned(&states);
-            states
+            (!states.is_empty()).then(|| (states, acquisitions.has_expired_in_buffer(now.mono)))
         })?;
-        let Some(states) = states.filter(|states| !states.is_empty()) else { return Ok(None) };
+        let Some((states, was_buffered)) = states.flatten() else { return Ok(None) };
         let commit = partition.propose_states(share, states)?;
         if ended.is_none() && self.is_ordered(partition, share) {
-            self.lock_expiries.borrow_mut().record(partition.raft_group(), now.mono);
+            let mut expiries = self.lock_expiries.borrow_mut();
+            match was_buffered {
+                true => expiries.record_buffered(partition.raft_group(), now.mono),
+                false => expiries.record(partition.raft_group(), now.mono),
+            }
         }
         Ok(Some(commit))
     }

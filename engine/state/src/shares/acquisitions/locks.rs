@@ -224,6 +224,12 @@ impl Acquisitions {
         self.slots.extend(shortened);
     }
 
+    /// Whether a lock has expired in the buffer of a Java client that keeps polling.
+    pub fn has_expired_in_buffer(&self, now: Mono) -> bool {
+        let has_expired = |slot: &Slot| matches!(slot, Slot::Acquired { until, progress: Progress::Buffered, .. } if *until <= now);
+        self.slots.iter().any(|(_, slot)| has_expired(slot))
+    }
+
     /// Notes whether the jobs which a connection has not renewed are still in its Java client's buffer.
     pub fn record_buffering(&mut self, connection: u64, is_buffering: bool) {
         let mut held = Vec::new();

@@ -1,6 +1,7 @@
 //! Tests of Java's share consumer in an ordered queue. While its application renews a job, the client keeps
 //! fetching, but leaves all that it gets in a buffer until that job has ended.
 
+use super::ordered_locks::reports;
 use crate::common::kafka::KafkaClient;
 use crate::share_groups::fixture::*;
 use flumen_io::mem::MemWorld;
@@ -56,6 +57,17 @@ fn a_job_that_stays_in_the_buffer_of_a_polling_member_never_becomes_a_dead_lette
         let (mut member, epoch) = busy_member(&fixture).await;
         for _ in 0..7 {
             assert_eq!(poll(&fixture, &mut member, epoch, 33).await, [(0, 0, 0, 1)]);
+        }
+    });
+}
+
+#[test]
+fn the_status_warns_after_a_job_has_expired_twice_in_the_buffer_of_a_polling_member() {
+    on_a_node(|fixture| async move {
+        let (mut member, epoch) = busy_member(&fixture).await;
+        for expiries in 1..=2 {
+            assert_eq!(poll(&fixture, &mut member, epoch, 33).await, [(0, 0, 0, 1)]);
+            assert_eq!(reports(&fixture, "expiring_locks").await, expiries == 2);
         }
     });
 }

@@ -165,7 +165,7 @@ async fn wait(fixture: &Fixture, seconds: u32) {
     }
 }
 
-async fn reports(fixture: &Fixture, risk: &str) -> bool {
+pub(super) async fn reports(fixture: &Fixture, risk: &str) -> bool {
     let client = NativeClient::connect(&fixture.backend, 0).await;
     client.call(&StatusRequest {}).await.unwrap().json.contains(&format!(r#""{risk}":[0]"#))
 }
