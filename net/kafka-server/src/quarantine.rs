@@ -62,7 +62,7 @@ impl Quarantine {
         tracing::debug!(?queue, "withholding other jobs from a Kafka worker that is to run a suspect job");
         let backend = server.backend();
         let quarantine = Arc::new(Quarantine {
-            id: QuarantineId(backend.entropy()),
+            id: QuarantineId(backend.entropy().max(QuarantineId::EXIT.0 + 1)),
             partition,
             since: backend.now(),
             queue: queue.into(),
@@ -85,7 +85,7 @@ impl Quarantine {
     /// Lets the worker get other jobs again.
     pub(crate) async fn end<B: IoBackend>(&self, server: &Server<B>) {
         self.is_over.store(true, Ordering::Relaxed);
-        self.send_to_leaders(server, 0).await;
+        send_to_leaders(server, self.request(Vec::new(), 0)).await;
     }
 
     pub(crate) fn is_over(&self) -> bool {
@@ -102,7 +102,8 @@ impl Quarantine {
         if self.is_over() || !own.is_ok_and(|own| own.has_suspect || own.holds_jobs) {
             return Stage::Over;
         }
-        if self.send_to_leaders(server, VALID_MS).await.holds_jobs { Stage::Busy } else { Stage::Idle }
+        let all = send_to_leaders(server, self.request(Vec::new(), VALID_MS)).await;
+        if all.holds_jobs { Stage::Busy } else { Stage::Idle }
     }
 
     fn request(&self, raft_groups: Vec<RaftGroupId>, valid_ms: u32) -> QuarantineWorker {
@@ -114,21 +115,33 @@ impl Quarantine {
             valid_ms,
         }
     }
+}
 
-    /// A leader that fails or runs an earlier release is left out, so that it cannot stall the suspect job.
-    async fn send_to_leaders<B: IoBackend>(&self, server: &Server<B>, valid_ms: u32) -> QuarantineStatus {
-        let (backend, router) = (server.backend(), server.router());
-        let leaders = router.partitions_by_leader(&server.shard().view(), &self.queue);
-        let calls = Vec::from_iter(leaders.into_iter().map(|((node, shard), raft_groups)| {
-            backend.spawn(router.call_node(node, shard, self.request(raft_groups, valid_ms)))
-        }));
-        let until = backend.now().plus(INTERVAL);
-        let mut status = QuarantineStatus::default();
-        for call in calls {
-            if let Ok(Ok(more)) = timeout(backend, until.since(backend.now()), call).await {
-                status = status.merge(more);
-            }
+/// Withholds all jobs from a worker that closes a session with jobs. Its fetches still wait on the other nodes, and
+/// a job that they got would use up a delivery without running.
+pub(crate) async fn withhold_during_exit<B: IoBackend>(server: &Server<B>, queue: &str, member: Member) {
+    let id = QuarantineId::EXIT;
+    send_to_leaders(
+        server,
+        QuarantineWorker { share: queue.into(), member, id, raft_groups: Vec::new(), valid_ms: VALID_MS },
+    )
+    .await;
+}
+
+/// Sends a request for all partitions of the queue. A leader that fails or runs an earlier release is left out, so
+/// that it cannot stall the suspect job.
+async fn send_to_leaders<B: IoBackend>(server: &Server<B>, request: QuarantineWorker) -> QuarantineStatus {
+    let (backend, router) = (server.backend(), server.router());
+    let leaders = router.partitions_by_leader(&server.shard().view(), &request.share);
+    let calls = Vec::from_iter(leaders.into_iter().map(|((node, shard), raft_groups)| {
+        backend.spawn(router.call_node(node, shard, QuarantineWorker { raft_groups, ..request.clone() }))
+    }));
+    let until = backend.now().plus(INTERVAL);
+    let mut status = QuarantineStatus::default();
+    for call in calls {
+        if let Ok(Ok(more)) = timeout(backend, until.since(backend.now()), call).await {
+            status = status.merge(more);
         }
-        status
     }
+    status
 }

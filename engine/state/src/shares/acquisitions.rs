@@ -222,8 +222,6 @@ pub struct Acquisitions {
     extended: Vec<Holder>,
     /// The unfinished records whose last delivery ended without an acknowledgement, as when a worker crashes.
     abandoned: OffsetRanges,
-    /// The jobs that may be abandoned too: they come alone, and only earlier leaders have delivered them.
-    inherited_failures: OffsetRanges,
     quarantines: Quarantines,
     /// False while workers may hold jobs from before the queue replicated its locks.
     has_replicated_locks: bool,
@@ -261,18 +259,11 @@ impl Acquisitions {
             recent_risks: RecentRisks::default(),
             extended: Vec::new(),
             abandoned: OffsetRanges::default(),
-            inherited_failures: OffsetRanges::default(),
             quarantines: Quarantines::default(),
             has_replicated_locks: false,
             changed_reservations: OffsetRanges::default(),
         };
-        for (range, state) in ledger.runs().iter() {
-            acquisitions.put(range.clone(), *state);
-            if rules.order.by_key && matches!(state, RecordState::Released { deliveries: ALONE_AFTER.., .. })
-            {
-                acquisitions.inherited_failures.insert(range.clone());
-            }
-        }
+        ledger.runs().iter().for_each(|(range, state)| acquisitions.put(range.clone(), *state));
         acquisitions
     }
 

@@ -15,6 +15,7 @@ use super::{partition, refusal};
 use crate::KafkaResult;
 use crate::connection::Connection;
 use crate::context::RequestContext;
+use crate::quarantine::withhold_during_exit;
 use crate::sessions::Sessions;
 use crate::share_session::{FINAL_EPOCH, ShareSession};
 use acknowledgements::PendingAcknowledgements;
@@ -95,6 +96,9 @@ async fn in_session<B: IoBackend>(
         end_share_session(context, session, Duration::ZERO).await;
         backend.sleep(wait_of(&request)).await;
         return Err(codes::SHARE_SESSION_LIMIT_REACHED);
+    }
+    if request.epoch == FINAL_EPOCH && session.held.is_some() && fetches_in_parallel(context) {
+        Box::pin(withhold_during_exit(&context.server, &request.group, session.holder.member)).await;
     }
     let mut reply = ShareReply::default();
     let mut pending = PendingAcknowledgements::send(context, api, &request, &mut session, &mut reply).await;

@@ -106,7 +106,6 @@ impl Acquisitions {
             inherited: &mut self.inherited,
             extended: &self.extended,
             abandoned: &self.abandoned,
-            inherited_failures: &mut self.inherited_failures,
             quarantines: &self.quarantines,
             offer: Offer::All,
             resumed: None,
@@ -205,7 +204,6 @@ pub struct IndexedJobs<'a> {
     inherited: &'a mut InheritedLocks,
     extended: &'a [Holder],
     abandoned: &'a OffsetRanges,
-    inherited_failures: &'a mut OffsetRanges,
     quarantines: &'a Quarantines,
     offer: Offer,
     /// The member whose inherited jobs take the place of the ready ones.
@@ -332,8 +330,9 @@ impl IndexedJobs<'_> {
     }
 
     fn is_suspect(&self, offset: Offset) -> bool {
-        (self.abandoned.contains(offset) || self.inherited_failures.contains(offset))
-            && self.index.active()[&offset].deliveries >= ALONE_AFTER
+        let deliveries = self.index.active()[&offset].deliveries;
+        deliveries >= ALONE_AFTER
+            && (deliveries >= self.rules.deliveries_max.saturating_sub(1) || self.abandoned.contains(offset))
     }
 
     /// Whether the next job that a worker could get is suspect.
@@ -449,9 +448,6 @@ impl IndexedJobs<'_> {
         let lock = self.rules.lock;
         for &Acquired { first, end, deliveries } in &acquired[before..] {
             self.index.mark_in_flight(first..end);
-            if deliveries > ALONE_AFTER {
-                self.inherited_failures.remove(first..end);
-            }
             if self.resumed.is_some() {
                 self.inherited.mark_sent_again(first..end);
             }

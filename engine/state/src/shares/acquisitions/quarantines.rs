@@ -2,9 +2,10 @@
 //! delivery of every job that it holds, so a job that crashes each worker would take jobs that have never run into
 //! the dead letters, and their keys would continue.
 //!
-//! A job is *suspect* if it is delivered alone, and its last delivery ended without an acknowledgement. Such a worker
-//! gets it only in a quarantine: the job's leader first makes every partition withhold new jobs from the worker, and
-//! waits until none has a lock of the worker. If several leaders do so at once, the lowest id goes first.
+//! A job that is delivered alone is *suspect* if its previous delivery ended without an acknowledgement, or if it has
+//! only one delivery left. Such a worker gets it only in a quarantine: the job's leader first makes every partition
+//! withhold new jobs from the worker, and waits until none has a lock of the worker. If several leaders do so at once,
+//! the lowest id goes first.
 
 use super::{Acquisitions, Member, Slot};
 use flumen_model::Mono;
@@ -16,6 +17,11 @@ use std::time::Duration;
     rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord,
 )]
 pub struct QuarantineId(pub u64);
+
+impl QuarantineId {
+    /// The quarantine of a worker that is exiting. It precedes all others, and gives the worker no job.
+    pub const EXIT: QuarantineId = QuarantineId(0);
+}
 
 /// How a request treats suspect jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //! at once, and its crash counts as a delivery of every job that it holds.
 
 use super::ordered_locks::{fixture_on, sessions_with_two_leaders};
-use crate::brokers::fixture::{SECOND, Three, on_three, others};
+use crate::brokers::fixture::{SECOND, Three, on_three};
 use crate::share_groups::fixture::{ACCEPT, Member, RELEASE, TOPIC};
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
@@ -108,24 +108,10 @@ fn a_worker_gets_other_jobs_again_after_the_leader_of_its_suspect_job_has_died()
 }
 
 #[test]
-fn a_job_stays_suspect_under_a_new_leader() {
-    on_three(31, move |three| async move {
-        queue_with_a_suspect(&three).await;
-        let old = leaders(&three).await[1];
-        three.kill(old);
-        three.backend.sleep(3 * SECOND).await;
-        assert!(others(old).contains(&leaders(&three).await[1]));
-        let [mut backlog, mut suspect] = java_worker(&three).await;
-        assert_eq!(suspect.acquire(500, 500).await, [(1, 0, 0, 3)]);
-        assert_eq!(backlog.acquire(1, 500).await, []);
-    });
-}
-
-#[test]
-fn jobs_that_have_merely_failed_run_beside_those_of_other_leaders() {
+fn jobs_that_have_merely_failed_run_beside_those_of_other_leaders_until_their_last_delivery() {
     on_three(31, move |three| async move {
         let (mut sessions, _) = sessions_with_two_leaders(&three, [1, 1]).await;
-        for deliveries in 1..=5 {
+        for deliveries in 1..=4 {
             for (partition, session) in (0..).zip(&mut sessions) {
                 assert_eq!(session.acquire(500, 100).await, [(partition, 0, 0, deliveries)]);
             }
@@ -133,5 +119,24 @@ fn jobs_that_have_merely_failed_run_beside_those_of_other_leaders() {
                 assert_eq!(session.acknowledge(0, 0, &[RELEASE]).await, 0);
             }
         }
+        assert_eq!(sessions[0].acquire(500, 100).await, [(0, 0, 0, 5)]);
+        assert_eq!(sessions[1].acquire(500, 500).await, []);
+    });
+}
+
+#[test]
+fn a_worker_that_closes_with_a_job_gets_no_other_in_its_waiting_fetch() {
+    on_three(31, move |three| async move {
+        queue_with_a_suspect(&three).await;
+        let [mut backlog, mut suspect] = java_worker(&three).await;
+        assert_eq!(backlog.acquire(1, 100).await, [(0, 1, 1, 1)]);
+        let close = async {
+            three.backend.sleep(SECOND / 10).await;
+            let close = backlog.next().with_share_session_epoch(-1).with_topics(Vec::new());
+            assert_eq!(backlog.call(close).await.error_code, 0);
+        };
+        assert_eq!(join2(suspect.acquire(500, 2500), close).await.0, []);
+        let [_, mut next] = java_worker(&three).await;
+        assert_eq!(next.acquire(500, 0).await, [(1, 0, 0, 3)]);
     });
 }
