@@ -43,11 +43,15 @@ pub(crate) struct Quarantine {
 
 /// A session's quarantine, which the task ends after this is dropped.
 #[derive(Debug)]
-pub(crate) struct QuarantineGuard(pub(crate) Arc<Quarantine>);
+pub(crate) struct QuarantineGuard {
+    pub(crate) quarantine: Arc<Quarantine>,
+    /// Since when the session has seen the worker without jobs.
+    pub(crate) idle_since: Option<Mono>,
+}
 
 impl Drop for QuarantineGuard {
     fn drop(&mut self) {
-        self.0.is_over.store(true, Ordering::Relaxed);
+        self.quarantine.is_over.store(true, Ordering::Relaxed);
     }
 }
 
@@ -70,7 +74,7 @@ impl Quarantine {
             is_over: AtomicBool::new(false),
         });
         drop(backend.spawn(quarantine.clone().run(server.clone())));
-        QuarantineGuard(quarantine)
+        QuarantineGuard { quarantine, idle_since: None }
     }
 
     async fn run<B: IoBackend>(self: Arc<Self>, server: Rc<Server<B>>) {

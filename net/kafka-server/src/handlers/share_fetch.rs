@@ -296,7 +296,7 @@ async fn acquire<B: IoBackend>(
     if found.acquired.is_empty() {
         // The successors of the accepted jobs become ready with this commit.
         pending.finish(context, &request.group, session, reply).await;
-        found = suspects::acquire(context, session, &acquire_request, wait).await;
+        found = suspects::acquire(connection, session, &acquire_request, wait).await;
     }
     let is_refused = found.acquired.is_empty() && !(is_whole && found.refused.is_empty());
     isolation::confirm_isolation(context, &request.group, session, &mut found.acquired, &names).await;

@@ -5,20 +5,24 @@ use super::ordered_locks::{fixture_on, sessions_with_two_leaders};
 use crate::brokers::fixture::{SECOND, Three, on_three};
 use crate::share_groups::fixture::{ACCEPT, Member, RELEASE, TOPIC};
 use flumen_io::IoBackend;
-use flumen_io::local::join2;
+use flumen_io::local::{join2, timeout};
 
 async fn leaders(three: &Three) -> Vec<i32> {
     three.metadata(three.alive()[0], &[TOPIC]).await.unwrap().leaders()
 }
 
 /// A new worker's sessions for the two partitions.
-async fn java_worker(three: &Three) -> [Member; 2] {
+async fn worker(three: &Three) -> [Member; 2] {
     let (node, leaders) = (three.alive()[0], leaders(three).await);
     let member = fixture_on(three, node).await.member_on(three.client(node).await, TOPIC).await;
-    let sessions = [
+    [
         member.session_for(three.client(leaders[0]).await, 0),
         member.session_for(three.client(leaders[1]).await, 1),
-    ];
+    ]
+}
+
+async fn java_worker(three: &Three) -> [Member; 2] {
+    let sessions = worker(three).await;
     for session in &sessions {
         session.name_java().await;
     }
@@ -136,6 +140,35 @@ fn a_worker_that_closes_with_a_job_gets_no_other_in_its_waiting_fetch() {
             assert_eq!(backlog.call(close).await.error_code, 0);
         };
         assert_eq!(join2(suspect.acquire(500, 2500), close).await.0, []);
+        let [_, mut next] = java_worker(&three).await;
+        assert_eq!(next.acquire(500, 0).await, [(1, 0, 0, 3)]);
+    });
+}
+
+#[test]
+fn a_worker_that_prefetches_gets_no_suspect_job_if_it_exits_right_after_its_last_job() {
+    on_three(31, move |three| async move {
+        queue_with_a_suspect(&three).await;
+        let [mut backlog, mut suspect] = worker(&three).await;
+        assert_eq!(backlog.acquire(1, 100).await, [(0, 1, 1, 1)]);
+        assert_eq!(suspect.acquire(500, 500).await, []);
+        assert_eq!(backlog.acknowledge(1, 1, &[ACCEPT]).await, 0);
+        // A client that closes waits for this response, but sends no further fetch.
+        assert_eq!(suspect.acquire(500, 500).await, []);
+        assert_eq!(suspect.acquire(500, 0).await, [(1, 0, 0, 3)]);
+    });
+}
+
+#[test]
+fn the_waiting_fetch_of_a_worker_that_has_exited_gets_no_suspect_job() {
+    on_three(31, move |three| async move {
+        queue_with_a_suspect(&three).await;
+        let [mut backlog, mut suspect] = java_worker(&three).await;
+        assert_eq!(backlog.acquire(1, 100).await, [(0, 1, 1, 1)]);
+        assert!(timeout(&three.backend, SECOND / 10, suspect.acquire(500, 2500)).await.is_err());
+        drop(suspect);
+        assert_eq!(backlog.acknowledge(1, 1, &[ACCEPT]).await, 0);
+        three.backend.sleep(SECOND).await;
         let [_, mut next] = java_worker(&three).await;
         assert_eq!(next.acquire(500, 0).await, [(1, 0, 0, 3)]);
     });
