@@ -15,4 +15,5 @@ mod purity;
 mod secure_server;
 mod server;
 mod subscriber;
+mod worker;
 mod world;

@@ -44,6 +44,8 @@ pub(crate) struct World<E> {
     pub(crate) rng: Rng,
     /// The node neither reads nor responds.
     pub(crate) mute: bool,
+    /// An address whose connections fail.
+    pub(crate) unreachable: Option<&'static str>,
     /// Connections so far.
     pub(crate) connections: usize,
     pipes: BTreeMap<SocketId, Pipe>,
@@ -60,6 +62,7 @@ impl<E: Engine> World<E> {
             faults: NetworkFaults::default(),
             rng: Rng(seed),
             mute: false,
+            unreachable: None,
             connections: 0,
             pipes: BTreeMap::new(),
         }
@@ -82,8 +85,12 @@ impl<E: Engine> World<E> {
         self.engine.step(self.now);
     }
 
+    fn is_unreachable(&mut self, socket: SocketId) -> bool {
+        self.unreachable.is_some() && self.engine.session().address(socket).as_deref() == self.unreachable
+    }
+
     fn connect(&mut self, socket: SocketId) {
-        if self.rng.roll(1000) < self.faults.refuse_connect {
+        if self.rng.roll(1000) < self.faults.refuse_connect || self.is_unreachable(socket) {
             return self.engine.session().lost(socket, Error::new(Code::Closed, "refused"), self.now);
         }
         assert!(self.engine.session().connected(socket, self.now));
@@ -92,6 +99,7 @@ impl<E: Engine> World<E> {
     }
 
     fn carry(&mut self, socket: SocketId) {
+        let is_unreachable = self.is_unreachable(socket);
         let pipe = self.pipes.get_mut(&socket).unwrap();
         if let Some(out) = self.engine.session().outgoing(socket) {
             while out.has_remaining() {
@@ -111,7 +119,7 @@ impl<E: Engine> World<E> {
         let up = piece(&mut self.rng, &mut pipe.to_node, self.faults.dribble);
         self.node.feed(&mut pipe.peer, &up).expect("the client follows the protocol");
         pipe.to_client.extend_from_slice(&pipe.peer.out.split());
-        if self.rng.roll(1000) < self.faults.drop {
+        if self.rng.roll(1000) < self.faults.drop || is_unreachable {
             // The node's responses are lost, whatever it has already done.
             self.pipes.remove(&socket);
             return self.engine.session().lost(socket, Error::new(Code::Closed, "dropped"), self.now);

@@ -2,9 +2,11 @@
 
 use super::Session;
 use super::silence::{PRIMARY, STANDBY};
+use crate::core::connection::Connection;
 use crate::core::link::{BOOTSTRAP, Endpoint, Link};
 use crate::core::moment::Moment;
 use flumen_model::{Code, Error, RaftGroupId};
+use flumen_wire::node::FEATURE_WORKERS;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,6 +80,12 @@ impl Session {
         self.drop_links(|_| true, &error, true, now);
     }
 
+    /// Whether a link is up, and its node could proxy a worker's requests. Nodes before release 0.1.4 cannot.
+    fn forwards_for_workers(&self, place: Endpoint) -> bool {
+        let connection = self.links.get(&place).filter(|link| link.is_up()).and_then(Link::connection);
+        connection.and_then(Connection::hello).is_some_and(|hello| hello.features & FEATURE_WORKERS != 0)
+    }
+
     /// The first leader of these partitions that has failed or not responded for `timeout`, while another node
     /// could forward to it.
     pub(crate) fn unresponsive_leader(
@@ -86,14 +94,14 @@ impl Session {
         timeout: Duration,
         now: Moment,
     ) -> Option<Unresponsive> {
-        let is_up = |place| self.links.get(&place).is_some_and(Link::is_up);
         raft_groups.find_map(|raft_group| {
             let place = self.routes.endpoint(raft_group).filter(|_| self.routes.has_leader(raft_group))?;
             let link = self.links.get(&place)?;
             let since = link.live.as_ref().and_then(|live| live.waiting_since());
             let waiting_since = since.filter(|_| link.last_error.is_none());
             let is_late = link.last_error.is_some() || waiting_since?.until(now) >= timeout;
-            let has_proxy = is_up(if place.node == BOOTSTRAP { STANDBY } else { PRIMARY });
+            let has_proxy =
+                self.forwards_for_workers(if place.node == BOOTSTRAP { STANDBY } else { PRIMARY });
             (!self.uses_proxy && is_late && has_proxy).then_some(Unresponsive { place, waiting_since })
         })
     }
