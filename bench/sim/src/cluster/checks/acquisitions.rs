@@ -103,8 +103,10 @@ impl Acquisitions {
             );
         }
         record.held = Some((new, until));
+        // The node returns the records of a fetch whose client has gone, and does not count that delivery.
+        let may_be_returned = record.seen == 1 && self.unanswered > 0;
         match (count == 1 && !self.holds_jobs).then(|| self.firsts.insert((worker, term), offset)).flatten() {
-            Some(before) if before > offset => broken(
+            Some(before) if before > offset && !may_be_returned => broken(
                 Invariant::FirstDeliveriesInOrder,
                 format!("offset {offset} is first delivered after {before}"),
             ),
@@ -220,6 +222,17 @@ mod tests {
                 "{ack_type:?}, then {second:?} at {now}"
             );
         }
+    }
+
+    #[test]
+    fn a_lost_fetch_explains_a_late_first_delivery_but_not_a_repeated_one() {
+        let mut acquisitions = after(AckType::Renew);
+        acquisitions.unanswered();
+        let mut deliver = |offset| acquisitions.delivered(Delivery { offset, ..FIRST }, Mono(31));
+        assert!(deliver(6).is_ok() && deliver(8).is_ok());
+        acquisitions.released(&FIRST);
+        let repeated = acquisitions.delivered(FIRST, Mono(32)).unwrap_err();
+        assert_eq!(repeated.invariant, Invariant::FirstDeliveriesInOrder);
     }
 
     #[test]
