@@ -146,7 +146,8 @@ impl Session {
         if !self.uses_proxy || links.clone().any(Link::is_up) {
             return None;
         }
-        links.find_map(Link::blocking_error).filter(|error| !is_security_refusal(error))
+        // The error must outlast each attempt, or the search would start at the same address again.
+        links.find_map(|link| link.last_error.as_ref()).filter(|error| !is_security_refusal(error))
     }
 
     fn mark_former_leaders(&mut self) {

@@ -235,3 +235,20 @@ fn a_worker_acknowledges_directly_again_once_it_gets_jobs_from_the_leader() {
         assert!(worker.acknowledger.talks_to(nodes.native(leader)));
     });
 }
+
+#[test]
+fn a_worker_whose_server_dies_passes_over_a_node_that_drops_its_packets() {
+    for distance in [0, 2] {
+        on_three(5, move |nodes| async move {
+            let leader = queue_with_a_job(&nodes, 10_000).await;
+            let (server, hidden) = ((leader + 1) % 3, (leader + distance) % 3);
+            nodes.hide_from_clients(leader);
+            let worker = run_job(&nodes, &[server]).await;
+            nodes.backend.sleep(3 * SECOND).await;
+            nodes.cluster.heal_links();
+            nodes.hide_from_clients(hidden);
+            nodes.kill(server);
+            assert_stays_locked(&nodes, &worker, &[3 - server - hidden]).await;
+        });
+    }
+}
