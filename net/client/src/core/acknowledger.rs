@@ -19,6 +19,8 @@ use std::time::Duration;
 const LOCK_MS_DEFAULT: u64 = 30_000;
 /// The number of renewals per lock duration.
 const RENEWALS: u32 = 3;
+/// The number of silence timeouts per lock duration. The standby connection must be up after half a renewal interval.
+const SILENCES: u32 = 3 * RENEWALS;
 /// After a broken connection, the leader of an ordered queue waits only 5 s for a renewal.
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// How often `queue.lock.ms` is read: the queue can be altered or recreated.
@@ -316,13 +318,18 @@ impl Acknowledger {
             Notice::CallCompleted { call, result } => match self.calls.remove(&call) {
                 Some((lock, verdict)) => self.complete(lock, verdict, result.err(), now),
                 None if self.awaited.remove(&call) => self.responses.push_back((call, result)),
-                None => self.lock_ms = lock_ms_in(result).unwrap_or(self.lock_ms),
+                None => self.set_lock(lock_ms_in(result).unwrap_or(self.lock_ms)),
             },
             _ => {}
         }
     }
 
-    fn renewal_interval(&self) -> Duration {
+    fn set_lock(&mut self, lock_ms: u64) {
+        self.lock_ms = lock_ms;
+        self.session.limit_silence(Duration::from_millis(lock_ms) / SILENCES);
+    }
+
+    pub(crate) fn renewal_interval(&self) -> Duration {
         (Duration::from_millis(self.lock_ms) / RENEWALS).min(RENEWAL_INTERVAL_MAX)
     }
 

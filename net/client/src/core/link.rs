@@ -12,8 +12,6 @@ use std::time::Duration;
 
 /// A node that owes a response and sends nothing for this long is silent. An election takes longer.
 pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A client without a thread reads its sockets only during calls, so the response may be waiting there.
-const CONFIRMATION_DELAY: Duration = Duration::from_millis(100);
 
 /// Identifies a socket between the core and the I/O layer; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -84,17 +82,18 @@ impl OpenSocket {
     }
 
     /// When to call [`OpenSocket::check_silence`].
-    pub(crate) fn silence_deadline(&self) -> Option<Moment> {
+    pub(crate) fn silence_deadline(&self, timeout: Duration) -> Option<Moment> {
         let since = self.waiting_since()?;
         match self.silence {
-            Silence::None => Some(since.plus(SILENCE_TIMEOUT)),
-            Silence::SuspectedAt(at) => Some(at.plus(CONFIRMATION_DELAY)),
+            Silence::None => Some(since.plus(timeout)),
+            // A client without a thread reads its sockets only during calls, so the response may be waiting there.
+            Silence::SuspectedAt(at) => Some(at.plus(timeout / 10)),
             Silence::Confirmed => None,
         }
     }
 
-    pub(crate) fn check_silence(&mut self, now: Moment) {
-        if self.silence_deadline().is_some_and(|at| at <= now) {
+    pub(crate) fn check_silence(&mut self, timeout: Duration, now: Moment) {
+        if self.silence_deadline(timeout).is_some_and(|at| at <= now) {
             self.silence =
                 if self.silence == Silence::None { Silence::SuspectedAt(now) } else { Silence::Confirmed };
         }

@@ -31,7 +31,7 @@ use flumen_wire::{
 };
 use proxy::Unresponsive;
 pub(crate) use silence::PROBE_INTERVAL;
-use silence::{STANDBY, Standby};
+use silence::{STANDBY, SilenceSettings, Standby};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -90,8 +90,7 @@ pub struct Session {
     batch_error: Option<Error>,
     stall: Option<Stall>,
     standby: Standby,
-    /// The engine depends on the bootstrap node even while it awaits no response.
-    probes_when_idle: bool,
+    silence: SilenceSettings,
     notices: VecDeque<Notice>,
     /// A node has reported throttling since the engine last cleared this.
     pub(crate) is_throttled: bool,
@@ -129,7 +128,7 @@ impl Session {
             batch_error: None,
             stall: None,
             standby: Standby::default(),
-            probes_when_idle: false,
+            silence: SilenceSettings::default(),
             notices: VecDeque::new(),
             is_throttled: false,
             is_forked: false,

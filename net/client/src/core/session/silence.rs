@@ -29,6 +29,20 @@ pub(super) const STANDBY: Endpoint = Endpoint { node: NodeId(u32::MAX), shard: S
 pub(super) const PRIMARY: Endpoint = Endpoint { node: BOOTSTRAP, shard: ShardId(0) };
 const DOUBLINGS_MAX: u32 = 10;
 
+/// How a session detects a silent node.
+#[derive(Debug)]
+pub(super) struct SilenceSettings {
+    timeout: Duration,
+    /// The engine depends on the bootstrap node even while it awaits no response.
+    probes_when_idle: bool,
+}
+
+impl Default for SilenceSettings {
+    fn default() -> SilenceSettings {
+        SilenceSettings { timeout: SILENCE_TIMEOUT, probes_when_idle: false }
+    }
+}
+
 /// The state of the search for a node that responds.
 #[derive(Debug, Default)]
 pub(super) struct Standby {
@@ -46,8 +60,8 @@ impl Standby {
 
     /// Whether an attempt has timed out. Each gets twice the time, so one that is slow on every node
     /// completes.
-    fn has_timed_out(&mut self, since: Moment, attempt: u32, now: Moment) -> bool {
-        let at = since.plus(SILENCE_TIMEOUT * (1 << attempt.min(DOUBLINGS_MAX)));
+    fn has_timed_out(&mut self, since: Moment, timeout: Duration, attempt: u32, now: Moment) -> bool {
+        let at = since.plus(timeout * (1 << attempt.min(DOUBLINGS_MAX)));
         self.deadline = earlier(self.deadline, (now < at).then_some(at));
         now >= at
     }
@@ -56,7 +70,12 @@ impl Standby {
 impl Session {
     /// Pings the bootstrap node whenever it has been quiet for [`PROBE_INTERVAL`].
     pub(crate) fn probe_when_idle(&mut self) {
-        self.probes_when_idle = true;
+        self.silence.probes_when_idle = true;
+    }
+
+    /// Lets a node count as silent after `timeout`, if that is sooner than usual.
+    pub(crate) fn limit_silence(&mut self, timeout: Duration) {
+        self.silence.timeout = timeout.min(SILENCE_TIMEOUT);
     }
 
     pub(crate) fn can_fail_over(&self) -> bool {
@@ -91,14 +110,15 @@ impl Session {
         if !self.can_fail_over() {
             return None;
         }
-        let sockets = self.sockets().filter_map(|(_, live)| live.silence_deadline()).min();
+        let sockets =
+            self.sockets().filter_map(|(_, live)| live.silence_deadline(self.silence.timeout)).min();
         earlier(sockets, earlier(self.probe_time(), self.standby.deadline))
     }
 
     /// A leader that is late needs a probe too: only a live bootstrap node reports its successor.
     fn probe_time(&self) -> Option<Moment> {
         let primary = self.socket(PRIMARY).filter(|live| live.up && !self.awaits_bootstrap_node())?;
-        let needed_since = match self.probes_when_idle {
+        let needed_since = match self.silence.probes_when_idle {
             true => primary.received_at,
             false => self.sockets().filter_map(|(_, live)| live.waiting_since()).min()?,
         };
@@ -123,7 +143,7 @@ impl Session {
         let mut silent_bootstrap = None;
         for (place, link) in &mut self.links {
             let Some(live) = &mut link.live else { continue };
-            live.check_silence(now);
+            live.check_silence(self.silence.timeout, now);
             if live.is_silent() && place.node == BOOTSTRAP {
                 silent_bootstrap.get_or_insert(*place);
             } else if live.is_silent() && live.has_lost_leadership {
@@ -166,7 +186,14 @@ impl Session {
         let link = self.links.entry(STANDBY).or_insert_with(|| Link::new(&self.settings));
         link.want();
         let Some(live) = &link.live else { return };
-        if live.is_silent() && self.standby.has_timed_out(live.last_activity, self.standby.failures, now) {
+        if live.is_silent()
+            && self.standby.has_timed_out(
+                live.last_activity,
+                self.silence.timeout,
+                self.standby.failures,
+                now,
+            )
+        {
             let error = live.silence_error(now);
             self.close_link(STANDBY, error, now);
         } else if live.up
@@ -190,7 +217,8 @@ impl Session {
         let since = live.last_activity;
         let is_replaceable = !leads && !self.calls.has_unrepeatable_in_flight();
         live.has_lost_leadership
-            || (is_replaceable && self.standby.has_timed_out(since, self.standby.promotions, now))
+            || (is_replaceable
+                && self.standby.has_timed_out(since, self.silence.timeout, self.standby.promotions, now))
     }
 
     /// Makes the standby connection the bootstrap connection.

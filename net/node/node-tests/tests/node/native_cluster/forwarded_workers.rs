@@ -179,7 +179,7 @@ fn lose_path(nodes: &Nodes, node: usize, resets: bool) {
 #[test]
 fn a_worker_keeps_its_lock_when_it_loses_the_path_to_the_leader() {
     // The distance of its server from the leader, and its lock.
-    for (distance, lock_ms) in [(1, 500), (1, 30_000), (0, 3000), (0, 30_000)] {
+    for (distance, lock_ms) in [(1, 500), (1, 30_000), (0, 500), (0, 3000), (0, 30_000)] {
         for (resets, phase) in [false, true].into_iter().flat_map(|resets| [(resets, 0), (resets, 1)]) {
             on_three(5, move |nodes| async move {
                 let leader = queue_with_a_job(&nodes, lock_ms).await;
@@ -251,4 +251,18 @@ fn a_worker_whose_server_dies_passes_over_a_node_that_drops_its_packets() {
             assert_stays_locked(&nodes, &worker, &[3 - server - hidden]).await;
         });
     }
+}
+
+#[test]
+fn a_forwarded_worker_keeps_a_short_lock_when_its_server_freezes() {
+    on_three(5, |nodes| async move {
+        let leader = queue_with_a_job(&nodes, 500).await;
+        let server = (leader + 1) % 3;
+        nodes.hide_from_clients(leader);
+        let worker = run_job(&nodes, &[server]).await;
+        nodes.cluster.heal_links();
+        nodes.backend.sleep(3 * SECOND).await;
+        nodes.freeze(server);
+        assert_stays_locked(&nodes, &worker, &[leader]).await;
+    });
 }
