@@ -18,11 +18,17 @@ impl<B: IoBackend> SharePartitions<B> {
     ) -> QuarantineStatus {
         let now = self.delivery_time();
         let result = partition.with_acquisitions(share, now, |acquisitions, bounds, rules| {
-            acquisitions.quarantine(member, id, valid_for, now.mono);
+            let is_intact = acquisitions.quarantine(member, id, valid_for, now.mono);
             let holds_jobs = acquisitions.holds_jobs(member);
             let jobs = acquisitions.indexed(bounds, rules)?;
             let has_ready = jobs.ready(bounds.log_start).next().is_some();
-            Some((QuarantineStatus { holds_jobs, has_suspect: jobs.has_suspect() }, has_ready))
+            let status = QuarantineStatus {
+                holds_jobs,
+                has_suspect: jobs.has_suspect(),
+                partitions: 1,
+                intact_partitions: is_intact.into(),
+            };
+            Some((status, has_ready))
         });
         let Ok(Some(Some((status, has_ready)))) = result else { return QuarantineStatus::default() };
         if valid_for.is_zero() && has_ready {

@@ -2,13 +2,16 @@
 //!
 //! It lasts while the job's partition has a suspect job or a lock of the worker. A task extends it meanwhile, because
 //! the worker sends no request while it runs its jobs. If this node fails, the quarantine expires.
+//!
+//! Each extension also shows whether a partition could have given the worker another job. The delivery of the suspect
+//! job then does not count.
 
 use crate::server::Server;
 use flumen_engine::shares::{Member, QuarantineId, QuarantineStatus};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::{RaftGroupId, ShardId};
-use flumen_rpc::QuarantineWorker;
+use flumen_rpc::{MarkUnconfirmed, QuarantineWorker};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +28,8 @@ pub(crate) enum Stage {
     Busy,
     /// The worker may get the suspect job.
     Idle,
+    /// The worker may get the suspect job, but could hold others from a leader that has not responded.
+    Uncertain,
     /// The job has ended, or another worker has it.
     Over,
 }
@@ -38,10 +43,14 @@ pub(crate) struct Quarantine {
     pub(crate) since: Mono,
     queue: Box<str>,
     member: Member,
+    /// The worker has got a suspect job in it.
+    has_delivered: AtomicBool,
+    /// Its session has ended, or no longer needs it.
+    is_detached: AtomicBool,
     is_over: AtomicBool,
 }
 
-/// A session's quarantine, which the task ends after this is dropped.
+/// A session's quarantine. After this is dropped, the task ends it once the worker no longer holds the suspect job.
 #[derive(Debug)]
 pub(crate) struct QuarantineGuard {
     pub(crate) quarantine: Arc<Quarantine>,
@@ -51,7 +60,7 @@ pub(crate) struct QuarantineGuard {
 
 impl Drop for QuarantineGuard {
     fn drop(&mut self) {
-        self.quarantine.is_over.store(true, Ordering::Relaxed);
+        self.quarantine.is_detached.store(true, Ordering::Relaxed);
     }
 }
 
@@ -71,6 +80,8 @@ impl Quarantine {
             since: backend.now(),
             queue: queue.into(),
             member,
+            has_delivered: AtomicBool::new(false),
+            is_detached: AtomicBool::new(false),
             is_over: AtomicBool::new(false),
         });
         drop(backend.spawn(quarantine.clone().run(server.clone())));
@@ -103,11 +114,47 @@ impl Quarantine {
         }
         let (shard, raft_group) = self.partition;
         let own = server.router().call(shard, self.request(vec![raft_group], VALID_MS)).await;
-        if self.is_over() || !own.is_ok_and(|own| own.has_suspect || own.holds_jobs) {
+        let (own, has_delivered) = (own.unwrap_or_default(), self.has_delivered.load(Ordering::Relaxed));
+        let is_needed = match self.is_detached.load(Ordering::Relaxed) {
+            true => has_delivered && own.holds_jobs,
+            false => own.has_suspect || own.holds_jobs,
+        };
+        if self.is_over() || !is_needed {
             return Stage::Over;
         }
         let all = send_to_leaders(server, self.request(Vec::new(), VALID_MS)).await;
-        if all.holds_jobs { Stage::Busy } else { Stage::Idle }
+        let partitions = server.shard().view().topic(&self.queue).map_or(0, |queue| queue.partitions.len());
+        let is_intact = own.intact_partitions == 1 && all.intact_partitions as usize == partitions;
+        if has_delivered && !is_intact {
+            self.mark_unconfirmed(server).await;
+        }
+        match all.holds_jobs {
+            true => Stage::Busy,
+            false if all.partitions as usize == partitions => Stage::Idle,
+            false => Stage::Uncertain,
+        }
+    }
+
+    /// Notes that the worker has got the suspect job after a check with this result.
+    pub(crate) async fn record_delivery<B: IoBackend>(&self, server: &Server<B>, stage: Stage) {
+        self.has_delivered.store(true, Ordering::Relaxed);
+        if stage == Stage::Uncertain {
+            self.mark_unconfirmed(server).await;
+        }
+    }
+
+    /// Checks the partitions before the worker ends a delivery, which can come before the task's next check.
+    pub(crate) async fn check_before_acknowledgement<B: IoBackend>(&self, server: &Server<B>) {
+        if self.has_delivered.load(Ordering::Relaxed) {
+            self.extend(server).await;
+        }
+    }
+
+    async fn mark_unconfirmed<B: IoBackend>(&self, server: &Server<B>) {
+        tracing::debug!(queue = ?self.queue, "a partition has missed a quarantine; the delivery does not count");
+        let (shard, raft_group) = self.partition;
+        // If this node no longer leads, the change of the leader has interrupted the delivery anyway.
+        let _ = server.router().call(shard, MarkUnconfirmed { raft_group, member: self.member }).await;
     }
 
     fn request(&self, raft_groups: Vec<RaftGroupId>, valid_ms: u32) -> QuarantineWorker {

@@ -378,3 +378,6 @@ impl Limits {
         }
     }
 }
+
+/// After this many deliveries, a record of a queue or share group is delivered alone. It may be crashing its workers.
+pub const ALONE_AFTER: u8 = 2;

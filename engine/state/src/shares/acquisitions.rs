@@ -5,6 +5,7 @@
 mod indexed;
 mod job_states;
 mod locks;
+mod progress;
 mod quarantines;
 mod redelivery;
 mod reservations;
@@ -24,8 +25,10 @@ use super::{
 };
 use crate::groups::Now;
 use crate::offset_gaps::OffsetGaps;
+use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
 use locks::InheritedLocks;
+use progress::Progress;
 use quarantines::Quarantines;
 use rangemap::RangeMap;
 use reservations::Reservation;
@@ -38,8 +41,6 @@ use worker_risks::RecentRisks;
 const RETRY_MS_MAX: u64 = 60_000;
 /// A time that is due on every clock, including one that was set back and the next leader's.
 const AT_ONCE: UnixMillis = UnixMillis(0);
-/// After this many deliveries, a record is delivered alone.
-const ALONE_AFTER: u8 = 2;
 /// The maximum total time that a record may be held, including renewals, because it blocks the deletion of
 /// all later records.
 pub const HELD_MAX: Duration = Duration::from_secs(12 * 3600);
@@ -130,24 +131,6 @@ pub struct Counts {
     pub waiting: u64,
     /// Waiting for their dead-letter records to be written.
     pub dead: u64,
-}
-
-/// What the leader knows of an acquired job inside its worker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
-    Unknown,
-    /// Its Java client keeps polling without renewing it, so the application has not got it.
-    Buffered,
-    /// Its Kafka worker has renewed it, and so has started it.
-    Renewed,
-}
-
-impl Progress {
-    fn record_buffering(&mut self, is_buffering: bool) {
-        if *self != Progress::Renewed {
-            *self = if is_buffering { Progress::Buffered } else { Progress::Unknown };
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -503,12 +486,12 @@ impl Acquisitions {
                     (Slot::Acquired { holder, .. }, AcknowledgeType::Renew) if holder.member == member => {
                         renewed.push((part, slot.renewed(now.mono)));
                     }
-                    (Slot::Acquired { holder, deliveries, .. }, _) if holder.member == member => {
+                    (Slot::Acquired { holder, deliveries, progress, .. }, _) if holder.member == member => {
                         // A returned record has not run, so it has shown nothing.
                         if *ack_type != AcknowledgeType::Return {
                             self.abandoned.remove(part.clone());
                         }
-                        states.push((part, state(*ack_type, deliveries, rules, now.wall)));
+                        states.push((part, progress.state_after(*ack_type, deliveries, rules, now.wall)));
                     }
                     (Slot::Free { deliveries, .. }, AcknowledgeType::Accept | AcknowledgeType::Reject) => {
                         states.push((part, state(*ack_type, deliveries, rules, now.wall)));
@@ -543,19 +526,13 @@ impl Acquisitions {
             Slot::Acquired { until, deliveries, .. } if self.inherited.contains(range.start) => (until
                 <= self.inherited_checked_at)
                 .then(|| (range.clone(), state(AcknowledgeType::Return, deliveries, rules, now.wall))),
-            // Otherwise a stuck client would turn jobs that have never run into dead letters.
-            Slot::Acquired { holder, until, deliveries, progress: Progress::Buffered, .. }
-                if ended == Some(holder.connection) || until <= now.mono =>
-            {
-                Some((range.clone(), state(AcknowledgeType::Return, deliveries, rules, now.wall)))
-            }
-            Slot::Acquired { holder, deliveries, .. } if ended == Some(holder.connection) => {
-                Some((range.clone(), state(AcknowledgeType::Release(Some(0)), deliveries, rules, now.wall)))
-            }
-            Slot::Acquired { until, deliveries, is_disconnected, .. } if until <= now.mono => {
-                // The grace period has been the delay.
-                let release = AcknowledgeType::Release(is_disconnected.then_some(0));
-                Some((range.clone(), state(release, deliveries, rules, now.wall)))
+            Slot::Acquired { holder, until, deliveries, is_disconnected, progress, .. } => {
+                let is_closed = ended == Some(holder.connection);
+                // After a disconnect, the grace period has been the delay.
+                let retry_ms = (is_closed || is_disconnected).then_some(0);
+                (is_closed || until <= now.mono).then(|| {
+                    (range.clone(), progress.state_after_expiry(retry_ms, deliveries, rules, now.wall))
+                })
             }
             _ => None,
         };

@@ -275,6 +275,7 @@ kinds! {
     119 AnnounceRenewal;
     120 ReleaseUnreachable;
     121 QuarantineWorker;
+    122 MarkUnconfirmed;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

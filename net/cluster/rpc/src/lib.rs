@@ -45,8 +45,8 @@ pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, UpdateSource};
 pub use leadership_updates::{NodeLeaderships, PollLeaderships};
 pub use queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
-    ReleaseUnreachable, ScanJobs,
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
+    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ScanJobs,
 };
 pub use request::{
     AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds,

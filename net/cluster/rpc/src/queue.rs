@@ -71,6 +71,16 @@ pub struct LeaveQueue {
     pub connection: u64,
 }
 
+/// Lets a worker's deliveries of records that are delivered alone count only once it renews them, because they may
+/// wait behind another leader's.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct MarkUnconfirmed {
+    /// The partition.
+    pub raft_group: RaftGroupId,
+    /// The worker.
+    pub member: Member,
+}
+
 /// Requests whether a job's last delivery ended without an acknowledgement.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct DescribeDelivery {

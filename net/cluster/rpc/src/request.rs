@@ -14,8 +14,8 @@ use crate::mirror::{
     CheckSource, CopyReport, DescribeCopies, MirrorAdmin, ReadFinishedJobs, StoreFinishedJobs,
 };
 use crate::queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
-    ReleaseUnreachable, ScanJobs,
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
+    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ScanJobs,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
@@ -404,6 +404,7 @@ requests! {
     ExtendLocks(ExtendLocks) -> bool;
     AnnounceRenewal(AnnounceRenewal) -> ();
     QuarantineWorker(QuarantineWorker) -> QuarantineStatus;
+    MarkUnconfirmed(MarkUnconfirmed) -> ();
     CountQueues(CountQueues) -> Vec<Result<QueueStatus>>;
     AcquireShared(AcquireShared) -> AcquireOutcome;
     AcknowledgeShared(AcknowledgeShared) -> ();

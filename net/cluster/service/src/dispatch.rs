@@ -59,6 +59,7 @@ dispatch! {
         CountJobs => count_jobs,
         ScanJobs => scan_jobs,
         DescribeDelivery => describe_delivery,
+        MarkUnconfirmed => mark_unconfirmed,
         ReleaseUnreachable => release_unreachable,
         ReadFinishedJobs => read_finished_jobs,
         StoreFinishedJobs => store_finished_jobs,

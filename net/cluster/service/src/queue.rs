@@ -12,7 +12,7 @@ use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::mirror::{ReadFinishedJobs, StoreFinishedJobs};
 use flumen_rpc::{
     Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery,
-    LeaveQueue, QueueStatus, ReleaseUnreachable, ScanJobs,
+    LeaveQueue, MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ScanJobs,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -200,14 +200,25 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn acknowledge(self: Rc<Self>, request: Acknowledge) -> Result<()> {
         self.shard.jobs().shares.wait_to_acknowledge().await;
         let partition = self.partition(request.raft_group, None)?;
-        let owner = self.shard.jobs().shares.owner_of(&partition)?;
-        self.shard.jobs().shares.acknowledge(&partition, &owner.name, request.member, &request.ranges()).await
+        let (shares, ranges) = (&self.shard.jobs().shares, request.ranges());
+        let owner = shares.owner_of(&partition)?;
+        shares.acknowledge(&partition, &owner.name, request.member, &ranges).await?;
+        for (renewed, _) in ranges.iter().filter(|(_, kind)| *kind == AcknowledgeType::Renew) {
+            shares.confirm_start(&partition, &owner.name, renewed);
+        }
+        Ok(())
     }
 
     pub(crate) async fn describe_delivery(self: Rc<Self>, request: DescribeDelivery) -> Result<bool> {
         let partition = self.partition(request.raft_group, None)?;
         let shares = &self.shard.jobs().shares;
         shares.was_abandoned(&partition, &shares.owner_of(&partition)?.name, request.offset)
+    }
+
+    pub(crate) async fn mark_unconfirmed(self: Rc<Self>, request: MarkUnconfirmed) -> Result<()> {
+        let partition = self.partition(request.raft_group, None)?;
+        let shares = &self.shard.jobs().shares;
+        shares.mark_unconfirmed(&partition, &shares.owner_of(&partition)?.name, request.member)
     }
 
     pub(crate) async fn release_unreachable(self: Rc<Self>, request: ReleaseUnreachable) -> Result<u64> {

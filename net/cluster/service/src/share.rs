@@ -149,9 +149,13 @@ impl<B: IoBackend> ShardService<B> {
     ) -> Result<QuarantineStatus> {
         let QuarantineWorker { share, member, id, raft_groups, valid_ms } = request;
         let (shares, valid_for) = (&self.shard.jobs().shares, Duration::from_millis(valid_ms.into()));
-        let partitions = raft_groups.iter().filter_map(|id| self.partition(*id, None).ok());
+        let partitions = Vec::from_iter(raft_groups.iter().filter_map(|id| self.partition(*id, None).ok()));
+        // A partition that no worker has fetched from must withhold its jobs too.
+        if let Some(first) = partitions.first() {
+            self.open_all(&shares.owner_of(first)?, partitions.iter()).await;
+        }
         let statuses =
-            partitions.map(|partition| shares.quarantine(&partition, &share, (member, id), valid_for));
+            partitions.iter().map(|partition| shares.quarantine(partition, &share, (member, id), valid_for));
         Ok(statuses.fold(QuarantineStatus::default(), QuarantineStatus::merge))
     }
 

@@ -15,7 +15,6 @@ use super::{partition, refusal};
 use crate::KafkaResult;
 use crate::connection::Connection;
 use crate::context::RequestContext;
-use crate::quarantine::withhold_during_exit;
 use crate::sessions::Sessions;
 use crate::share_session::{FINAL_EPOCH, ShareSession};
 use acknowledgements::PendingAcknowledgements;
@@ -97,8 +96,8 @@ async fn in_session<B: IoBackend>(
         backend.sleep(wait_of(&request)).await;
         return Err(codes::SHARE_SESSION_LIMIT_REACHED);
     }
-    if request.epoch == FINAL_EPOCH && session.held.is_some() && fetches_in_parallel(context) {
-        Box::pin(withhold_during_exit(&context.server, &request.group, session.holder.member)).await;
+    if session.quarantine.is_some() || request.epoch == FINAL_EPOCH {
+        Box::pin(suspects::before_acknowledgements(context, &request, &session)).await;
     }
     let mut reply = ShareReply::default();
     let mut pending = PendingAcknowledgements::send(context, api, &request, &mut session, &mut reply).await;

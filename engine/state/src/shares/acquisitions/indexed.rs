@@ -106,7 +106,7 @@ impl Acquisitions {
             inherited: &mut self.inherited,
             extended: &self.extended,
             abandoned: &self.abandoned,
-            quarantines: &self.quarantines,
+            quarantines: &mut self.quarantines,
             offer: Offer::All,
             resumed: None,
             reservation: Reservation::default(),
@@ -204,7 +204,7 @@ pub struct IndexedJobs<'a> {
     inherited: &'a mut InheritedLocks,
     extended: &'a [Holder],
     abandoned: &'a OffsetRanges,
-    quarantines: &'a Quarantines,
+    quarantines: &'a mut Quarantines,
     offer: Offer,
     /// The member whose inherited jobs take the place of the ready ones.
     resumed: Option<Holder>,
@@ -400,7 +400,7 @@ impl IndexedJobs<'_> {
         let is_offered = |offset: &Offset| match self.offer {
             Offer::All => true,
             Offer::UpToSuspect => !self.is_suspect(*offset),
-            Offer::OnlySuspect => self.is_suspect(*offset),
+            Offer::OnlySuspect(_) => self.is_suspect(*offset),
             Offer::Nothing => false,
         };
         let inherited = self.resumed.into_iter().flat_map(|member| self.inherited_by(member));
@@ -414,6 +414,16 @@ impl IndexedJobs<'_> {
         match self.resumed.and_then(|_| self.slots.get(&offset)) {
             Some(Slot::Acquired { deliveries, .. }) => *deliveries,
             _ => self.index.active()[&offset].deliveries.saturating_add(1),
+        }
+    }
+
+    /// A job that is sent again cannot wait for a quarantine, because its worker already holds it.
+    fn progress_of_new_lock(&self, deliveries: u8) -> Progress {
+        let may_be_beside_others = self.resumed.is_some() && self.offer != Offer::All;
+        if deliveries > ALONE_AFTER && may_be_beside_others {
+            Progress::Unconfirmed
+        } else {
+            Progress::Unknown
         }
     }
 
@@ -451,6 +461,9 @@ impl IndexedJobs<'_> {
             if self.resumed.is_some() {
                 self.inherited.mark_sent_again(first..end);
             }
+            if let Offer::OnlySuspect(id) = self.offer {
+                self.quarantines.record_delivery(holder.member, id);
+            }
             self.slots.insert(
                 first..end,
                 Slot::Acquired {
@@ -461,7 +474,7 @@ impl IndexedJobs<'_> {
                     deliveries,
                     is_disconnected: false,
                     busy_until: Mono(0),
-                    progress: Progress::Unknown,
+                    progress: self.progress_of_new_lock(deliveries),
                     reservation: self.reservation,
                 },
             );

@@ -319,7 +319,7 @@ impl Acquisitions {
         self.slots.extend(shifted);
     }
 
-    /// Notes that a Kafka worker has renewed these jobs, and so still has them.
+    /// Notes that a worker has renewed these jobs, and so still has them.
     pub fn confirm_jobs(&mut self, range: &Range<Offset>) {
         self.inherited.confirm(range);
         let mut renewed = Vec::new();

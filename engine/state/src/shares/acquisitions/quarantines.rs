@@ -6,10 +6,14 @@
 //! only one delivery left. Such a worker gets it only in a quarantine: the job's leader first makes every partition
 //! withhold new jobs from the worker, and waits until none has a lock of the worker. If several leaders do so at once,
 //! the lowest id goes first.
+//!
+//! A partition can miss a quarantine, as when its leader changes or is unreachable. The job is delivered anyway, but
+//! that delivery does not count; see [`Acquisitions::mark_unconfirmed`].
 
 use super::{Acquisitions, Member, Slot};
 use flumen_model::Mono;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The random id of one quarantine.
@@ -40,7 +44,7 @@ pub enum Suspects {
 pub(super) enum Offer {
     All,
     UpToSuspect,
-    OnlySuspect,
+    OnlySuspect(QuarantineId),
     Nothing,
 }
 
@@ -51,6 +55,10 @@ pub struct QuarantineStatus {
     pub holds_jobs: bool,
     /// The next job is suspect.
     pub has_suspect: bool,
+    /// The partitions whose leaders have responded.
+    pub partitions: u32,
+    /// Those of them that have given the worker no job for another reason since the previous request.
+    pub intact_partitions: u32,
 }
 
 impl QuarantineStatus {
@@ -59,19 +67,38 @@ impl QuarantineStatus {
         QuarantineStatus {
             holds_jobs: self.holds_jobs || other.holds_jobs,
             has_suspect: self.has_suspect || other.has_suspect,
+            partitions: self.partitions.saturating_add(other.partitions),
+            intact_partitions: self.intact_partitions.saturating_add(other.intact_partitions),
         }
     }
 }
 
-/// The quarantines that a partition's leader knows of, and when each expires.
+/// One quarantine in one partition.
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    until: Mono,
+    /// No other quarantine has given the worker a job since the last extension.
+    is_intact: bool,
+}
+
+/// The quarantines that a partition's leader knows of.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Quarantines(BTreeMap<(Member, QuarantineId), Mono>);
+pub(super) struct Quarantines(BTreeMap<(Member, QuarantineId), Entry>);
+
+fn of_member(member: Member) -> RangeInclusive<(Member, QuarantineId)> {
+    (member, QuarantineId(0))..=(member, QuarantineId(u64::MAX))
+}
 
 impl Quarantines {
     /// The quarantine of a worker that goes first, and its expiry.
     pub(super) fn first(&self, member: Member, now: Mono) -> Option<(QuarantineId, Mono)> {
-        let own = self.0.range((member, QuarantineId(0))..=(member, QuarantineId(u64::MAX)));
-        own.map(|((_, id), until)| (*id, *until)).find(|(_, until)| *until > now)
+        let own = self.0.range(of_member(member));
+        own.map(|((_, id), entry)| (*id, entry.until)).find(|(_, until)| *until > now)
+    }
+
+    /// Notes that a worker has got a job in a quarantine, which breaks its others.
+    pub(super) fn record_delivery(&mut self, member: Member, id: QuarantineId) {
+        self.0.range_mut(of_member(member)).for_each(|((_, other), entry)| entry.is_intact &= *other == id);
     }
 
     pub(super) fn offer(&self, member: Member, suspects: Suspects, now: Mono) -> Offer {
@@ -79,17 +106,20 @@ impl Quarantines {
         match suspects {
             Suspects::Deliver => Offer::All,
             Suspects::Report if first().is_none() => Offer::UpToSuspect,
-            Suspects::InQuarantine(id) if first() == Some(id) => Offer::OnlySuspect,
+            Suspects::InQuarantine(id) if first() == Some(id) => Offer::OnlySuspect(id),
             Suspects::Report | Suspects::InQuarantine(_) => Offer::Nothing,
         }
     }
 }
 
 impl Acquisitions {
-    /// Starts or extends a quarantine, or ends it if `valid_for` is zero.
-    pub fn quarantine(&mut self, member: Member, id: QuarantineId, valid_for: Duration, now: Mono) {
-        self.quarantines.0.insert((member, id), now.plus(valid_for));
-        self.quarantines.0.retain(|_, until| *until > now);
+    /// Starts or extends a quarantine, or ends it if `valid_for` is zero. Returns whether it has been intact since its
+    /// last extension.
+    pub fn quarantine(&mut self, member: Member, id: QuarantineId, valid_for: Duration, now: Mono) -> bool {
+        let entries = &mut self.quarantines.0;
+        let previous = entries.insert((member, id), Entry { until: now.plus(valid_for), is_intact: true });
+        entries.retain(|_, entry| entry.until > now);
+        previous.is_some_and(|entry| entry.is_intact && entry.until > now)
     }
 
     /// When a worker's quarantine expires, unless its leader extends it.
@@ -112,14 +142,15 @@ mod tests {
     #[test]
     fn the_quarantine_with_the_lowest_id_goes_first_until_it_expires() {
         let (member, low, high) = (Member(7), QuarantineId(1), QuarantineId(2));
+        let entry = |until| Entry { until: Mono(until), is_intact: true };
         let quarantines =
-            Quarantines(BTreeMap::from([((member, low), Mono(10)), ((member, high), Mono(20))]));
+            Quarantines(BTreeMap::from([((member, low), entry(10)), ((member, high), entry(20))]));
         let offers = |member, now| {
             [Suspects::InQuarantine(low), Suspects::InQuarantine(high), Suspects::Report]
                 .map(|suspects| quarantines.offer(member, suspects, Mono(now)))
         };
-        assert_eq!(offers(member, 9), [Offer::OnlySuspect, Offer::Nothing, Offer::Nothing]);
-        assert_eq!(offers(member, 10), [Offer::Nothing, Offer::OnlySuspect, Offer::Nothing]);
+        assert_eq!(offers(member, 9), [Offer::OnlySuspect(low), Offer::Nothing, Offer::Nothing]);
+        assert_eq!(offers(member, 10), [Offer::Nothing, Offer::OnlySuspect(high), Offer::Nothing]);
         assert_eq!(offers(member, 20), [Offer::Nothing, Offer::Nothing, Offer::UpToSuspect]);
         assert_eq!(offers(Member(8), 9), [Offer::Nothing, Offer::Nothing, Offer::UpToSuspect]);
     }

@@ -13,8 +13,8 @@ use crate::mirror::{
     CheckSource, CopyReport, DescribeCopies, MirrorAdmin, ReadFinishedJobs, StoreFinishedJobs,
 };
 use crate::queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
-    ReleaseUnreachable, ScanJobs,
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
+    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ScanJobs,
 };
 use crate::request::{
     AlterTopic, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds, CompactedRecords,
@@ -120,7 +120,7 @@ archived! {
     DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
     ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs, CloseShareSession, DescribeDelivery,
     ExtendLocks, ShareMemberLiveness, ListLiveShareMembers, AnnounceRenewal, ReleaseUnreachable,
-    QuarantineWorker,
+    QuarantineWorker, MarkUnconfirmed,
     // Responses.
     QuarantineStatus, JobPage, FinishedPage, (u64, u64), (ShareMemberStatus, HeartbeatOutage),
     (Vec<(String, ShareMemberStatus)>, HeartbeatOutage),

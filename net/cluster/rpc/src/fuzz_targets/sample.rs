@@ -11,8 +11,8 @@ use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::mirror::*;
 use crate::queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
-    ReleaseUnreachable, ScanJobs,
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
+    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ScanJobs,
 };
 use crate::request::{
     AlterTopic, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds, CompactedRecords,
@@ -197,7 +197,8 @@ structs! {
     ExtendLocks { raft_group connection by_ms held_ms_max expected_ms contact reserved_ms is_buffering }
     AnnounceRenewal { share member raft_groups age_ms valid_ms }
     QuarantineWorker { share member id raft_groups valid_ms }
-    QuarantineStatus { holds_jobs has_suspect }
+    QuarantineStatus { holds_jobs has_suspect partitions intact_partitions }
+    MarkUnconfirmed { raft_group member }
     DescribeDelivery { raft_group offset }
     ReleaseUnreachable { raft_group with_departed }
     Holder { member connection }

@@ -4,10 +4,11 @@ use super::java::is_java_client;
 use super::other_leaders;
 use crate::connection::Connection;
 use crate::context::RequestContext;
-use crate::quarantine::{Quarantine, Stage};
-use crate::share_session::ShareSession;
+use crate::quarantine::{Quarantine, QuarantineGuard, Stage, withhold_during_exit};
+use crate::share_session::{FINAL_EPOCH, ShareSession};
 use flumen_engine::shares::Suspects;
 use flumen_io::{IoBackend, Mono};
+use flumen_kafka::share::ShareRequest;
 use flumen_model::{RaftGroupId, ShardId};
 use flumen_rpc::{AcquireOutcome, ShareAcquireParams};
 use std::time::Duration;
@@ -43,6 +44,23 @@ pub(super) async fn acquire<B: IoBackend>(
     found
 }
 
+/// Prepares a request that may end the worker's deliveries.
+pub(super) async fn before_acknowledgements<B: IoBackend>(
+    context: &RequestContext<B>,
+    request: &ShareRequest,
+    session: &ShareSession,
+) {
+    let is_final = request.epoch == FINAL_EPOCH;
+    if is_final && session.held.is_some() && other_leaders::fetches_in_parallel(context) {
+        withhold_during_exit(&context.server, &request.group, session.holder.member).await;
+    }
+    if let Some(guard) = &session.quarantine
+        && (is_final || request.partitions.values().any(|acknowledgements| !acknowledgements.is_empty()))
+    {
+        guard.quarantine.check_before_acknowledgement(&context.server).await;
+    }
+}
+
 /// Removes the results that only report a suspect job, and starts a quarantine for the first.
 pub(super) fn take_reports<B: IoBackend>(
     context: &RequestContext<B>,
@@ -66,6 +84,29 @@ fn locate(params: &ShareAcquireParams, raft_group: RaftGroupId) -> Option<(Shard
     Some((*shard, raft_group))
 }
 
+/// What a fetch in a quarantine does after a check of the partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    AcquireSuspect,
+    /// A busy worker may have to get its own jobs again before it can finish them.
+    WaitForWorker,
+    /// The worker prefetches, and has been idle for less than [`PREFETCH_DELAY`].
+    WaitUntil(Mono),
+    /// The worker prefetches, and only its next fetch shows that it has not exited.
+    Respond,
+}
+
+impl Step {
+    fn of(guard: &QuarantineGuard, prefetches: bool, fetch_arrived: Mono, now: Mono) -> Step {
+        match guard.idle_since.map(|since| since.plus(PREFETCH_DELAY)) {
+            None => Step::WaitForWorker,
+            Some(due) if !prefetches || due <= fetch_arrived => Step::AcquireSuspect,
+            Some(due) if due <= now => Step::Respond,
+            Some(due) => Step::WaitUntil(due),
+        }
+    }
+}
+
 /// Waits until the worker holds no jobs, and acquires the suspect one. Returns `None` once the quarantine is over.
 async fn acquire_in_quarantine<B: IoBackend>(
     connection: &Connection<B>,
@@ -77,7 +118,7 @@ async fn acquire_in_quarantine<B: IoBackend>(
     let backend = context.server.backend();
     let mut guard = session.quarantine.take()?;
     let quarantine = guard.quarantine.clone();
-    let (arrived, prefetches) = (backend.now(), !is_java_client(context));
+    let arrived = backend.now();
     // The session may no longer fetch from that partition.
     let (shard, raft_group) = locate(params, quarantine.partition.1)?;
     let only_suspect = ShareAcquireParams {
@@ -85,39 +126,40 @@ async fn acquire_in_quarantine<B: IoBackend>(
         suspects: Suspects::InQuarantine(quarantine.id),
         ..params.clone()
     };
-    loop {
-        guard.idle_since = match quarantine.extend(&context.server).await {
-            Stage::Busy => None,
-            Stage::Idle => guard.idle_since.or(Some(backend.now())),
-            Stage::Over => {
-                quarantine.end(&context.server).await;
-                return None;
-            }
-        };
-        let due = guard.idle_since.filter(|_| prefetches).map(|since| since.plus(PREFETCH_DELAY));
-        let is_due = guard.idle_since.is_some() && due.is_none_or(|due| due <= arrived);
-        let needs_new_fetch = !is_due && due.is_some_and(|due| due <= backend.now());
-        // A worker that has exited looks idle, and the job would use up a delivery in its abandoned fetch.
-        if needs_new_fetch || connection.transport.has_client_closed() {
-            session.quarantine = Some(guard);
-            return Some(AcquireOutcome::default());
+    let found = loop {
+        let stage = quarantine.extend(&context.server).await;
+        if stage == Stage::Over {
+            quarantine.end(&context.server).await;
+            return None;
         }
-        // A busy worker may have to get its own jobs again before it can finish them.
-        let params = if is_due { &only_suspect } else { params };
+        guard.idle_since = (stage != Stage::Busy).then(|| guard.idle_since.unwrap_or(backend.now()));
+        let step = Step::of(&guard, !is_java_client(context), arrived, backend.now());
+        // A worker that has exited looks idle, and the job would use up a delivery in its abandoned fetch.
+        if step == Step::Respond || connection.transport.has_client_closed() {
+            break AcquireOutcome::default();
+        }
+
+        let params = if step == Step::AcquireSuspect { &only_suspect } else { params };
         let mut found = context.router().acquire_shared(params, Duration::ZERO).await;
         found.acquired.retain(|records| !records.acquired.is_empty());
-        let is_empty = found.acquired.is_empty() && found.refused.is_empty();
-        if is_empty {
-            let now = backend.now();
-            let pause = now.since(quarantine.since).clamp(PAUSE_MIN, PAUSE_MAX);
-            let next_check = due.filter(|due| *due > now).unwrap_or(now.plus(pause));
-            backend.sleep(next_check.min(until).since(now)).await;
-        } else {
+        if step == Step::AcquireSuspect && !found.acquired.is_empty() {
+            quarantine.record_delivery(&context.server, stage).await;
+        }
+        if !found.acquired.is_empty() || !found.refused.is_empty() {
             guard.idle_since = None;
+            break found;
         }
-        if !is_empty || backend.now() >= until {
-            session.quarantine = Some(guard);
-            return Some(found);
+
+        let now = backend.now();
+        let next_check = match step {
+            Step::WaitUntil(due) => due,
+            _ => now.plus(now.since(quarantine.since).clamp(PAUSE_MIN, PAUSE_MAX)),
+        };
+        backend.sleep(next_check.min(until).since(now)).await;
+        if backend.now() >= until {
+            break found;
         }
-    }
+    };
+    session.quarantine = Some(guard);
+    Some(found)
 }

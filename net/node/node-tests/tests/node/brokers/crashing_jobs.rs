@@ -173,3 +173,108 @@ fn the_waiting_fetch_of_a_worker_that_has_exited_gets_no_suspect_job() {
         assert_eq!(next.acquire(500, 0).await, [(1, 0, 0, 3)]);
     });
 }
+
+/// Creates a queue whose partition 1 has a job with one delivery left. Partition 0 has new jobs.
+async fn queue_with_a_last_delivery(three: &Three) {
+    let (mut sessions, _) = sessions_with_two_leaders(three, [4, 1]).await;
+    for deliveries in 1..=4 {
+        assert_eq!(sessions[1].acquire(500, 100).await, [(1, 0, 0, deliveries)]);
+        assert_eq!(sessions[1].acknowledge(0, 0, &[RELEASE]).await, 0);
+    }
+    three.backend.sleep(2 * SECOND).await;
+}
+
+/// Lets a new worker crash with the last delivery of that job, and checks that there is no further one.
+async fn assert_one_delivery_is_left(three: &Three) {
+    for expected in [vec![(1, 0, 0, 5)], vec![]] {
+        three.backend.sleep(20 * SECOND).await;
+        let [_, mut suspect] = java_worker(three).await;
+        assert_eq!(suspect.acquire(500, 500).await, expected);
+    }
+}
+
+#[test]
+fn a_last_delivery_does_not_count_if_another_leader_has_changed_meanwhile() {
+    for releases in [false, true] {
+        on_three(31, move |three| async move {
+            queue_with_a_last_delivery(&three).await;
+            let [_, mut suspect] = java_worker(&three).await;
+            assert_eq!(suspect.acquire(500, 0).await, [(1, 0, 0, 5)]);
+            let other = leaders(&three).await[0];
+            three.kill(other);
+            if releases {
+                assert_eq!(suspect.acknowledge(0, 0, &[RELEASE]).await, 0);
+            }
+            drop(suspect);
+            three.backend.sleep(2 * SECOND).await;
+            three.start(other);
+            assert_one_delivery_is_left(&three).await;
+        });
+    }
+}
+
+#[test]
+fn a_last_delivery_does_not_count_if_a_leader_has_not_reported_the_workers_jobs() {
+    on_three(31, move |three| async move {
+        queue_with_a_last_delivery(&three).await;
+        let [mut backlog, mut suspect] = java_worker(&three).await;
+        assert_eq!(backlog.acquire(1, 100).await, [(0, 0, 0, 1)]);
+        let slow = [leaders(&three).await[0]];
+        let (found, ()) = join2(suspect.acquire(500, 0), three.pause(&slow, SECOND * 11 / 10)).await;
+        assert_eq!(found, [(1, 0, 0, 5)]);
+        drop((backlog, suspect));
+        assert_one_delivery_is_left(&three).await;
+    });
+}
+
+#[test]
+fn a_worker_gets_no_other_job_after_the_connection_of_its_suspect_job_has_broken() {
+    on_three(31, move |three| async move {
+        queue_with_a_last_delivery(&three).await;
+        let [mut backlog, mut suspect] = java_worker(&three).await;
+        assert_eq!(suspect.acquire(500, 0).await, [(1, 0, 0, 5)]);
+        drop(suspect);
+        assert_eq!(backlog.acquire(1, 2500).await, []);
+        three.backend.sleep(4 * SECOND).await;
+        assert_eq!(backlog.acquire(1, 0).await, [(0, 0, 0, 1)]);
+    });
+}
+
+#[test]
+fn a_last_delivery_does_not_count_if_a_new_leader_has_repeated_it_beside_other_jobs() {
+    on_three(31, move |three| async move {
+        queue_with_a_last_delivery(&three).await;
+        let [backlog, mut suspect] = java_worker(&three).await;
+        assert_eq!(suspect.acquire(500, 0).await, [(1, 0, 0, 5)]);
+        three.kill(leaders(&three).await[1]);
+        three.backend.sleep(4 * SECOND).await;
+        let mut resumed = backlog.session_for(three.client(leaders(&three).await[1]).await, 1);
+        resumed.name_java().await;
+        assert_eq!(resumed.acquire(500, 500).await, [(1, 0, 0, 5)]);
+        assert_eq!(resumed.acknowledge(0, 0, &[RELEASE]).await, 0);
+        assert_eq!(resumed.acquire(500, 500).await, [(1, 0, 0, 5)]);
+    });
+}
+
+#[test]
+fn with_a_limit_of_two_deliveries_a_crash_makes_a_dead_letter_only_of_a_job_that_was_alone() {
+    on_three(31, move |three| async move {
+        drop(sessions_with_two_leaders(&three, [1, 1]).await);
+        fixture_on(&three, 1).await.set_topic(("queue.deliveries.max", "2")).await;
+        let (mut crashes, mut runs) = (0, 0);
+        let [mut first, mut second] = java_worker(&three).await;
+        for _ in 0..10 {
+            let (harmless, fatal) = join2(first.acquire(500, 500), second.acquire(500, 500)).await;
+            if !fatal.is_empty() {
+                crashes += 1;
+                drop((first, second));
+                three.backend.sleep(20 * SECOND).await;
+                [first, second] = java_worker(&three).await;
+            } else if !harmless.is_empty() {
+                runs += 1;
+                assert_eq!(first.acknowledge(0, 0, &[ACCEPT]).await, 0);
+            }
+        }
+        assert_eq!((crashes, runs), (3, 1));
+    });
+}
