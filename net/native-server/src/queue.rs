@@ -8,15 +8,18 @@ use crate::forward::ShardAddress;
 use crate::handlers::reply;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::activity::Traffic;
-use flumen_engine::shares::{AcknowledgeType as EngineVerdict, Holder, Member};
+use flumen_engine::shares::{AcknowledgeType as EngineVerdict, Acquired, Holder, Member};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_rpc::{
-    Acknowledge, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, QueueStatus,
+    Acknowledge, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, MarkUnconfirmed,
+    QueueStatus,
 };
-use flumen_wire::node::{CountJobsReply, DescribeDeliveryReply, DescribeDeliveryRequest};
+use flumen_wire::node::{
+    CountJobsReply, DescribeDeliveryReply, DescribeDeliveryRequest, FEATURE_CONFIRMED_STARTS,
+};
 use flumen_wire::{
     AcknowledgeRequest, AcquireRequest, DescribeQueuesReply, DescribeQueuesRequest, QueueDescription,
     Verdict, encode_acquire_reply_header, frame,
@@ -115,6 +118,10 @@ impl<B: IoBackend> Connection<B> {
             Some(found) => found,
             None => acquire_at(first, wait).await?,
         };
+        let size_error = frame::carried(&records).err();
+        if acquired.iter().any(Acquired::is_alone) && size_error.is_none() {
+            Box::pin(self.require_confirmation(raft_group, holder.member)).await;
+        }
         if !acquired.is_empty() {
             self.acquired_from.borrow_mut().insert(raft_group);
         }
@@ -128,7 +135,7 @@ impl<B: IoBackend> Connection<B> {
         let refusal = revoked.map(|error| (error, EngineVerdict::Return)).or_else(|| {
             // Several batches are returned only if they all fit a frame, so this is a single batch that no
             // native worker can receive. Release it, so that it does not block the head of the queue.
-            frame::carried(&records).err().map(|error| (error, EngineVerdict::Release(None)))
+            size_error.map(|error| (error, EngineVerdict::Release(None)))
         });
         if let Some((error, verdict)) = refusal {
             let unseen = acquired.iter().map(|acquired| (acquired.first, acquired.end, verdict)).collect();
@@ -151,6 +158,14 @@ impl<B: IoBackend> Connection<B> {
         let bytes = records.iter().map(Bytes::len).sum();
         encode_acquire_reply_header(correlation, raft_group, &acquired, bytes, &mut out);
         Ok(std::iter::once(out.freeze()).chain(records).collect())
+    }
+
+    /// Lets a delivery count only once the worker confirms its start, if the worker does that.
+    async fn require_confirmation(&self, raft_group: RaftGroupId, member: Member) {
+        if self.context.features & FEATURE_CONFIRMED_STARTS != 0 {
+            // A leader before release 0.1.4 counts every delivery.
+            let _ = self.context.call_leader(raft_group, MarkUnconfirmed { raft_group, member }).await;
+        }
     }
 
     /// Releases all records held by this connection's workers, after it has closed. If the node has ended the

@@ -165,6 +165,7 @@ impl Connection {
                 | FEATURE_COMPACTED
                 | FEATURE_TRANSACTIONS
                 | node::FEATURE_CONDITIONAL_APPEND
+                | node::FEATURE_CONFIRMED_STARTS
                 | node::FEATURE_WORKERS,
             ..hello
         };

@@ -1,6 +1,9 @@
 //! The engine of a queue worker. While it has no records, it sends one acquire request at a time to each
 //! leader of the queue's partitions. Acknowledgements use a separate connection, so they never wait behind a
 //! long poll. Records that the application does not fetch soon are returned to the queue for other workers.
+//!
+//! A record that is delivered alone may be crashing its workers, or may have waited behind one that does. Its delivery
+//! counts only after a renewal, which this engine sends just before the application gets the record.
 
 use crate::core::acknowledger::LockToken;
 use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
@@ -13,18 +16,15 @@ use crate::record::Record;
 use crate::security::is_security_refusal;
 use crate::settings::Settings;
 use bytes::Bytes;
+use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::{LentRecords, SettleRequest, Settlement, TakeReply, TakeRequest, Verdict};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Acquired records wait this long for the application before they are returned.
+/// Acquired records wait at most this long for the application before they are returned.
 const BUFFER_TIMEOUT: Duration = Duration::from_millis(500);
-/// From this delivery on, the leader delivers a record alone.
-const ALONE_FROM: u8 = 3;
-/// The longest time for which the other leaders wait during a [`HeadStart`].
-const HEAD_START_MAX: Duration = Duration::from_millis(500);
 /// The interval of metadata refreshes, and the longest wait of a request. Both delay the use of an added
 /// partition.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -38,8 +38,7 @@ const MISSING_BACKOFF: Duration = Duration::from_millis(200);
 pub struct WorkerSettings {
     /// The maximum number of records to acquire at once: more gives higher throughput, and fewer is fairer to
     /// other workers. Records that the application has not fetched after half a second go back to the queue,
-    /// which does not count as a delivery. From its third delivery on, a record does so as soon as the application
-    /// has fetched another.
+    /// which does not count as a delivery.
     pub records_max: u32,
     /// The maximum number of bytes to acquire at once; one batch is returned even if it is larger.
     pub bytes_max: u32,
@@ -61,6 +60,21 @@ pub struct AcquiredRecord {
     /// The lock is renewed while this exists.
     pub(crate) token: Option<Arc<LockToken>>,
     pub(crate) source: Source,
+    confirmation: Confirmation,
+}
+
+/// The state of the renewal that confirms the start of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Confirmation {
+    /// It is complete, or the record needs none.
+    Done,
+    Needed,
+    Sent(CallId),
+}
+
+/// Whether the application may get a buffered result.
+fn is_ready(next: &Result<AcquiredRecord>) -> bool {
+    !next.as_ref().is_ok_and(|acquired| acquired.confirmation != Confirmation::Done)
 }
 
 /// The way by which a record has reached the worker. Its acknowledgement can take the same one.
@@ -93,15 +107,6 @@ enum RequestId {
     Correlation(Endpoint, u32),
 }
 
-/// The partition of a returned record that is delivered alone. The next request is for that partition only, or the
-/// record would wait for as long as a faster leader has a backlog.
-#[derive(Clone, Copy, Debug)]
-struct HeadStart {
-    raft_group: RaftGroupId,
-    /// `None` until the application wants a record.
-    until: Option<Moment>,
-}
-
 /// Memory that each request and response reuses.
 #[derive(Debug, Default)]
 struct Scratch {
@@ -128,11 +133,9 @@ pub struct WorkerEngine {
     /// their order.
     returning: BTreeMap<CallId, RaftGroupId>,
     acquired: VecDeque<Result<AcquiredRecord>>,
-    /// When the records in `acquired` are returned.
-    return_at: Option<Moment>,
-    /// `acquired` may have a record that is delivered alone.
-    has_alone: bool,
-    head_start: Option<HeadStart>,
+    /// Since when the records in `acquired` wait for the application.
+    buffered_since: Option<Moment>,
+    buffer_timeout: Duration,
     refresh_at: Moment,
     /// No request is sent before this time.
     retry_at: Moment,
@@ -158,9 +161,8 @@ impl WorkerEngine {
             spare_headers: open::SpareHeaders::default(),
             returning: BTreeMap::new(),
             acquired: VecDeque::new(),
-            return_at: None,
-            has_alone: false,
-            head_start: None,
+            buffered_since: None,
+            buffer_timeout: BUFFER_TIMEOUT,
             refresh_at: Moment::default().plus(REFRESH_INTERVAL),
             retry_at: Moment::default(),
             presence: Presence::NeverSeen,
@@ -168,6 +170,12 @@ impl WorkerEngine {
             has_started: false,
             turn: 0,
         })
+    }
+
+    /// Returns buffered records after `timeout`, if that is sooner than usual. A worker that does not renew their locks
+    /// must not start them once those may have expired.
+    pub(crate) fn limit_buffering(&mut self, timeout: Duration) {
+        self.buffer_timeout = timeout.min(BUFFER_TIMEOUT);
     }
 
     /// The next record, for simulations.
@@ -178,28 +186,39 @@ impl WorkerEngine {
 
     /// The next buffered record. If there is none, more are requested.
     pub(crate) fn next(&mut self) -> Option<Result<AcquiredRecord>> {
-        let next = self.acquired.pop_front();
+        let next = self.acquired.pop_front_if(|next| is_ready(next));
         self.is_wanted = next.is_none();
         if self.acquired.is_empty() {
-            self.return_at = None;
+            self.buffered_since = None;
         }
         next
     }
 
-    /// The buffered records up to the next error. Does not request more.
+    /// The buffered records up to the next error or unconfirmed record. Does not request more.
     pub(crate) fn drain_ready(&mut self) -> Vec<AcquiredRecord> {
-        std::iter::from_fn(|| self.acquired.pop_front_if(|next| next.is_ok())?.ok()).collect()
+        std::iter::from_fn(|| self.acquired.pop_front_if(|next| next.is_ok() && is_ready(next))?.ok())
+            .collect()
     }
 
-    /// The buffered records that have arrived since the last of them got a token.
+    /// The buffered records whose locks need a token now. Any renewal would confirm the start of an unconfirmed one.
     pub(crate) fn without_token(&mut self) -> impl Iterator<Item = &mut AcquiredRecord> {
-        let last = self.acquired.iter().rposition(|one| one.as_ref().is_ok_and(|one| one.token.is_some()));
-        self.acquired.range_mut(last.map_or(0, |at| at + 1)..).flatten()
+        let needs_token =
+            |one: &AcquiredRecord| one.token.is_none() && one.confirmation != Confirmation::Needed;
+        let from = match self.acquired.front() {
+            Some(Ok(first)) if needs_token(first) => 0,
+            // The others get theirs as they arrive.
+            _ => {
+                let has_token =
+                    |one: &Result<AcquiredRecord>| one.as_ref().is_ok_and(|one| one.token.is_some());
+                self.acquired.iter().rposition(has_token).map_or(0, |last| last + 1)
+            }
+        };
+        self.acquired.range_mut(from..).flatten().filter(move |one| needs_token(one))
     }
 
-    /// Whether [`WorkerEngine::next`] has a result.
+    /// Whether [`WorkerEngine::next`] has a result, or can start to confirm one.
     pub(crate) fn has_acquired(&self) -> bool {
-        !self.acquired.is_empty()
+        self.acquired.front().is_some_and(|first| is_ready(first) || !self.is_wanted)
     }
 
     /// The buffered records that the application has not fetched.
@@ -253,10 +272,6 @@ impl WorkerEngine {
             }
             self.has_started = !leaders.is_empty();
         }
-        self.head_start.take_if(|start| now >= *start.until.get_or_insert(now.plus(HEAD_START_MAX)));
-        if let Some(start) = self.head_start {
-            leaders.retain(|(.., raft_group)| *raft_group == start.raft_group);
-        }
         leaders.sort_unstable();
         for led in leaders.chunk_by(|one, next| one.0 == next.0) {
             let place = led[0].0;
@@ -286,13 +301,12 @@ impl WorkerEngine {
     }
 
     fn send_request(&mut self, place: Endpoint, raft_groups: impl Iterator<Item = RaftGroupId>, now: Moment) {
-        let wait = if self.head_start.is_some() { Duration::ZERO } else { self.long_poll() };
         let mut request = TakeRequest {
             groups: std::mem::take(&mut self.scratch.raft_groups),
             worker: self.worker,
             records_max: self.settings.records_max,
             bytes_max: self.settings.bytes_max,
-            wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
+            wait_ms: u32::try_from(self.long_poll().as_millis()).unwrap_or(u32::MAX),
         };
         request.groups.clear();
         request.groups.extend(raft_groups);
@@ -333,48 +347,78 @@ impl WorkerEngine {
     /// can all be answered, so this is needed even with `records_max` 1.
     fn return_unfetched(&mut self, now: Moment) {
         if !self.acquired.iter().any(Result::is_ok) {
-            self.return_at = None;
+            self.buffered_since = None;
             return;
         }
-        if now < *self.return_at.get_or_insert(now.plus(BUFFER_TIMEOUT)) {
+        if now < self.buffered_since.get_or_insert(now).plus(self.buffer_timeout) {
             return;
         }
-        self.return_records(|_| true, now);
-        self.return_at = None;
+        self.buffered_since = None;
+        // The application waits for this record, whose leader is slow. Without a confirmation, a crash does not count.
+        if let Some(Ok(AcquiredRecord { confirmation: sent @ Confirmation::Sent(_), .. })) =
+            self.acquired.front_mut()
+        {
+            *sent = Confirmation::Done;
+            self.buffered_since = Some(now);
+            return;
+        }
+        for (raft_group, settlements) in coalesce_ranges(self.buffered(), Verdict::Return) {
+            // The leader releases the records of a lost connection by itself.
+            let call = self.call_leader(raft_group, settlements, OnLoss::Fail, now);
+            self.returning.insert(call, raft_group);
+        }
+        self.acquired.retain(Result::is_err);
         self.is_wanted = false;
     }
 
-    /// Returns the buffered records that are delivered alone as soon as the application has taken another. If that one
-    /// crashed the worker, it would use up their last deliveries.
-    fn return_alone(&mut self, now: Moment) {
-        if self.has_alone && !self.is_wanted {
-            self.has_alone = false;
-            let is_alone = |acquired: &AcquiredRecord| acquired.deliveries >= ALONE_FROM;
-            if let Some(first) = self.acquired.iter().flatten().find(|acquired| is_alone(acquired)) {
-                self.head_start = Some(HeadStart { raft_group: first.raft_group, until: None });
-                self.return_records(is_alone, now);
+    fn call_leader(
+        &mut self,
+        raft_group: RaftGroupId,
+        settlements: Vec<Settlement>,
+        on_loss: OnLoss,
+        now: Moment,
+    ) -> CallId {
+        let route = Route::Leader { topic: self.queue.to_string(), raft_group };
+        self.session.call(
+            SettleRequest { group: raft_group, worker: self.worker, settlements },
+            route,
+            on_loss,
+            now,
+        )
+    }
+
+    fn confirm(&mut self, raft_group: RaftGroupId, first: Offset, now: Moment) -> CallId {
+        let renewal = Settlement { first, end: first.plus(1), verdict: Verdict::Renew };
+        self.call_leader(raft_group, vec![renewal], OnLoss::Retry, now)
+    }
+
+    /// Confirms the start of the record that the application waits for.
+    fn confirm_next(&mut self, now: Moment) {
+        let Some(Ok(next)) = self.acquired.front() else { return };
+        if self.is_wanted && next.confirmation == Confirmation::Needed {
+            let call = self.confirm(next.raft_group, next.record.offset, now);
+            if let Some(Ok(next)) = self.acquired.front_mut() {
+                next.confirmation = Confirmation::Sent(call);
             }
         }
     }
 
-    fn return_records(&mut self, which: impl Fn(&AcquiredRecord) -> bool, now: Moment) {
-        let returned = self.acquired.iter().flatten().filter(|acquired| which(acquired));
-        let returned = returned.map(|acquired| (acquired.raft_group, acquired.record.offset)).collect();
-        for (raft_group, settlements) in coalesce_ranges(returned, Verdict::Return) {
-            let route = Route::Leader { topic: self.queue.to_string(), raft_group };
-            let request = SettleRequest { group: raft_group, worker: self.worker, settlements };
-            // The leader releases the records of a lost connection by itself.
-            self.returning.insert(self.session.call(request, route, OnLoss::Fail, now), raft_group);
+    fn note_confirmation(&mut self, call: CallId, result: &Result<Bytes>) {
+        if let Some(Ok(next)) = self.acquired.front_mut()
+            && next.confirmation == Confirmation::Sent(call)
+        {
+            next.confirmation = Confirmation::Done;
+            if result.as_ref().is_err_and(|error| error.code == Code::NotAcquired) {
+                self.acquired.pop_front();
+            }
         }
-        self.acquired.retain(|next| !next.as_ref().is_ok_and(&which));
     }
 
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
         let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
         let InFlight { place, .. } = self.in_flight.swap_remove(index);
-        self.head_start.take_if(|start| self.session.routes().endpoint(start.raft_group) == Some(place));
         let source = self.session.proxy_addresses().map_or(Source::Leader, Source::Proxy);
-        match result.and_then(|body| self.unpack(&body, source)) {
+        match result.and_then(|body| self.unpack(&body, source, now)) {
             Ok(()) => {}
             Err(error) if is_retriable(&error) && matches!(id, RequestId::Correlation(..)) => {
                 self.refusing.insert(place);
@@ -389,10 +433,23 @@ impl WorkerEngine {
         }
     }
 
-    /// Decodes a response and buffers the acquired records among those in its batches.
-    fn unpack(&mut self, body: &Bytes, source: Source) -> Result<()> {
+    /// Decodes a response and buffers its records.
+    fn unpack(&mut self, body: &Bytes, source: Source, now: Moment) -> Result<()> {
         let after_code = body.slice(size_of::<u16>()..);
         let reply = TakeReply::decode_reusing(&after_code, std::mem::take(&mut self.scratch.ranges))?;
+        let raft_group = reply.group;
+        let alone =
+            reply.lent.first().filter(|range| range.deliveries > ALONE_AFTER).map(|range| range.first);
+        let result = self.buffer_records(reply, source);
+        // A record that no worker can decode must still use up its deliveries.
+        if let (Err(_), Some(offset)) = (&result, alone) {
+            self.confirm(raft_group, offset, now);
+        }
+        result
+    }
+
+    /// Buffers the acquired records among those in a response's batches.
+    fn buffer_records(&mut self, reply: TakeReply, source: Source) -> Result<()> {
         let Scratch { ranges, records, .. } = &mut self.scratch;
         *ranges = reply.lent;
         let topic = self.session.routes().known(&self.queue);
@@ -419,13 +476,17 @@ impl WorkerEngine {
             while ranges.next_if(|range| range.end <= record.offset).is_some() {}
             if let Some(own) = ranges.peek().filter(|range| range.first <= record.offset) {
                 let deliveries = own.deliveries;
-                self.has_alone |= deliveries >= ALONE_FROM;
                 self.acquired.push_back(Ok(AcquiredRecord {
                     raft_group: reply.group,
                     record,
                     deliveries,
                     token: None,
                     source: source.clone(),
+                    confirmation: if deliveries > ALONE_AFTER {
+                        Confirmation::Needed
+                    } else {
+                        Confirmation::Done
+                    },
                 }));
             } else {
                 self.spare_headers.recycle(record);
@@ -445,6 +506,7 @@ impl Engine for WorkerEngine {
             match notice {
                 Notice::CallCompleted { call, result } => {
                     self.returning.remove(&call);
+                    self.note_confirmation(call, &result);
                     self.note_response(RequestId::Call(call), result, now);
                 }
                 Notice::Reply { place, correlation, body } => {
@@ -466,8 +528,8 @@ impl Engine for WorkerEngine {
                 _ => {}
             }
         }
-        self.return_alone(now);
         self.return_unfetched(now);
+        self.confirm_next(now);
         if self.is_wanted && self.acquired.is_empty() {
             self.session.resume();
             if now < self.retry_at {
@@ -480,8 +542,8 @@ impl Engine for WorkerEngine {
 
     fn deadline(&self, now: Moment) -> Option<Moment> {
         let retry = Some(self.retry_at).filter(|at| *at > now);
-        let head_start = self.head_start.and_then(|start| start.until).filter(|until| *until > now);
-        earlier(earlier(self.session.deadline(now), head_start), earlier(self.return_at, retry))
+        let return_at = self.buffered_since.map(|since| since.plus(self.buffer_timeout));
+        earlier(self.session.deadline(now), earlier(return_at, retry))
     }
 }
 
@@ -528,7 +590,9 @@ mod tests {
         reply.extend_from_slice(&batches);
 
         let mut worker = WorkerEngine::new(Settings::default(), "q", 1, WorkerSettings::default()).unwrap();
-        let error = worker.unpack(&reply.freeze().slice(FRAME_HEADER_BYTES..), Source::Leader).unwrap_err();
+        let error = worker
+            .unpack(&reply.freeze().slice(FRAME_HEADER_BYTES..), Source::Leader, Moment::default())
+            .unwrap_err();
         assert_eq!(error.code, Code::BatchTooLarge);
         assert_eq!(worker.buffered(), [(RaftGroupId(9), Offset(0)), (RaftGroupId(9), Offset(2))]);
     }

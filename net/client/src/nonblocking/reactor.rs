@@ -31,6 +31,9 @@ pub(crate) trait Engines {
     const COUNT: u64;
 
     fn engine(&mut self, index: u64) -> &mut dyn Engine;
+
+    /// Passes one engine's state to another.
+    fn before_step(&mut self) {}
 }
 
 impl<E: Engine> Engines for E {
@@ -292,6 +295,7 @@ impl<E: Engines> Reactor<E> {
 
     fn step(&mut self, now: Moment) {
         loop {
+            self.engines.before_step();
             for index in 0..E::COUNT {
                 self.engines.engine(index).step(now);
                 self.open_and_close(index, now);

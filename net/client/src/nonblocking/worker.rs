@@ -39,6 +39,10 @@ impl Engines for WorkerEngines {
     fn engine(&mut self, index: u64) -> &mut dyn Engine {
         if index == 0 { &mut self.acquirer } else { &mut self.acknowledger }
     }
+
+    fn before_step(&mut self) {
+        self.acquirer.limit_buffering(self.acknowledger.renewal_interval());
+    }
 }
 
 /// Acquires records from a queue without blocking. Its calls renew the locks of all records that it has not

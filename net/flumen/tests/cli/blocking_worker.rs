@@ -79,3 +79,21 @@ fn a_worker_that_reads_its_response_late_still_gets_the_record() {
     std::thread::sleep(Duration::from_secs(6));
     assert!(worker.acquire(Some(Duration::ZERO)).unwrap().is_some());
 }
+
+#[test]
+fn a_worker_does_not_start_a_buffered_job_whose_short_lock_has_expired() {
+    let (_directory, node) = node();
+    let settings = ["--set", "queue.order=key", "--set", "queue.lock.ms=100", "--set", "queue.retry.ms=0"];
+    node.ok(&[&["topic", "create", "q", "--queue", "--partitions", "1"][..], &settings].concat());
+    node.produce(&["q"], &numbers(0, 1));
+    let client = Client::new(&node.addr.to_string(), Default::default());
+    let [mut busy, mut other] = [(); 2].map(|()| client.worker("q", WorkerSettings::default()).unwrap());
+    let _first = busy.acquire(WAIT).unwrap().unwrap();
+    loop {
+        busy.keep_alive();
+        if other.acquire(Some(Duration::from_millis(5))).unwrap().is_some_and(|job| job.offset.0 == 1) {
+            break;
+        }
+    }
+    assert!(busy.acquire(Some(Duration::ZERO)).unwrap().is_none());
+}

@@ -56,6 +56,8 @@ pub const FEATURE_TERM_IDS: u64 = 16384;
 pub const FEATURE_RETENTION_PREVIEW: u64 = 32768;
 /// The feature bit of a node that knows DescribeDelivery and ReleaseJobs, and forwards Take and Settle in version 1.
 pub const FEATURE_WORKERS: u64 = 65536;
+/// The feature bit with which a worker promises to renew a record that is delivered alone before it starts it.
+pub const FEATURE_CONFIRMED_STARTS: u64 = 131_072;
 
 /// All feature bits of this release.
 pub const FEATURES: u64 = FEATURE_SKIP
@@ -74,7 +76,8 @@ pub const FEATURES: u64 = FEATURE_SKIP
     | FEATURE_JOB_SCANS
     | FEATURE_TERM_IDS
     | FEATURE_RETENTION_PREVIEW
-    | FEATURE_WORKERS;
+    | FEATURE_WORKERS
+    | FEATURE_CONFIRMED_STARTS;
 
 /// Whether a connection's features allow a kind that its version lacks. A client that reaches only one node
 /// uses version 1, in which that node forwards its requests.

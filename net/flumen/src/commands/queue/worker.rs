@@ -12,6 +12,7 @@ use flumen_cli::exit::Exit;
 use flumen_cli::format::{Destination, Format};
 use flumen_cli::print::{self, OutputFormat};
 use flumen_client::{Client, Job, Servers, Worker, WorkerSettings};
+use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::Verdict;
 use std::io::{self, Write};
@@ -26,9 +27,6 @@ use tokio::time::{Instant, interval, timeout};
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// The exit code with which a command rejects a record.
 const REJECT_EXIT_CODE: i32 = 100;
-/// From this delivery on, a job whose last delivery ended without an acknowledgement may be crashing its
-/// workers.
-const SUSPECT_DELIVERY: u8 = 3;
 /// How often the worker looks for locks whose renewal has failed.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -176,7 +174,7 @@ async fn run_all(
         }
         let Some(run) = admitted else { continue };
 
-        if jobs.job(run).delivery_count() >= SUSPECT_DELIVERY {
+        if jobs.job(run).delivery_count() > ALONE_AFTER {
             // It stays a suspect until the leader clears it. An older leader cannot.
             jobs.set_suspect(run, true);
             let was_abandoned = worker.was_abandoned(jobs.job(run));

@@ -33,6 +33,7 @@ pub struct Client<E> {
     asked: Cell<usize>,
     /// Wakes the driving task.
     wake: Notify,
+    has_crashed: Cell<bool>,
 }
 
 fn gone() -> Error {
@@ -48,6 +49,7 @@ impl<E: Engine> Client<E> {
             wires: RefCell::default(),
             asked: Cell::new(0),
             wake: Notify::new(),
+            has_crashed: Cell::new(false),
         });
         drop(backend.spawn(client.clone().keep()));
         client
@@ -69,6 +71,14 @@ impl<E: Engine> Client<E> {
         result
     }
 
+    /// Closes the connections without sending anything more.
+    pub fn crash(&self) {
+        self.has_crashed.set(true);
+        for wire in self.wires.take().values() {
+            let _ = wire.stream.shutdown(Shutdown::Both);
+        }
+    }
+
     /// Whether there is a connection to an address.
     pub fn talks_to(&self, address: SocketAddr) -> bool {
         self.wires.borrow().values().any(|wire| wire.address == address.to_string())
@@ -85,7 +95,7 @@ impl<E: Engine> Client<E> {
     }
 
     async fn keep(self: Rc<Self>) {
-        loop {
+        while !self.has_crashed.get() {
             self.go_on();
             let deadline = self.engine.borrow().deadline(self.now());
             let wait = deadline.map_or(Duration::from_secs(60), |at| self.now().until(at));

@@ -14,6 +14,7 @@ use flumen_wire::{
     Acks, CreateTopicRequest, MetadataRequest, ProduceRequest, SettleRequest, Settlement, TakeRequest,
     Verdict,
 };
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -196,9 +197,9 @@ async fn connect_to_leader(nodes: &Nodes, raft_group: RaftGroupId) -> Rc<NativeC
 
 /// Creates a queue whose two partitions have a record that is due for its third delivery. Returns connections to
 /// their leaders.
-async fn queue_with_two_failed_records(nodes: &Nodes) -> Vec<(RaftGroupId, Rc<NativeClient>)> {
-    let settings =
-        [("queue", "true"), ("queue.retry.ms", "0")].map(|(key, value)| (key.into(), value.into()));
+async fn queue_with_two_failed_records(nodes: &Nodes, order: &str) -> Vec<(RaftGroupId, Rc<NativeClient>)> {
+    let settings = [("queue", "true"), ("queue.retry.ms", "0"), ("queue.order", order)]
+        .map(|(key, value)| (key.into(), value.into()));
     let create = CreateTopicRequest { name: "jobs".into(), partitions: 2, settings: settings.into() };
     let admin = nodes.connect(0, 0).await;
     call_with_retry(nodes, &admin, &create).await.unwrap();
@@ -234,20 +235,34 @@ async fn next_record(worker: &Client<WorkerEngine>) -> AcquiredRecord {
 }
 
 #[test]
-fn a_busy_worker_at_once_returns_a_record_that_is_delivered_alone() {
-    on_three(0, |nodes| async move {
-        queue_with_two_failed_records(&nodes).await;
-        let busy = start_worker(&nodes, 2);
-        assert_eq!(next_record(&busy).await.deliveries, 3);
-        assert_eq!(next_record(&start_worker(&nodes, 3)).await.deliveries, 3);
-    });
+fn a_record_that_crashes_each_worker_at_once_does_not_use_up_the_deliveries_of_one_that_is_in_transit() {
+    for (order, slow) in ["none", "key"].into_iter().flat_map(|order| (0..3).map(move |slow| (order, slow))) {
+        on_three(0, move |nodes| async move {
+            queue_with_two_failed_records(&nodes, order).await;
+            nodes.delay_clients(slow, Duration::from_millis(5));
+            let mut runs = BTreeMap::<_, Vec<_>>::new();
+            for id in 2..8 {
+                let worker = start_worker(&nodes, id);
+                let record = next_record(&worker).await;
+                worker.crash();
+                runs.entry(record.raft_group).or_default().push(record.deliveries);
+                nodes.backend.sleep(Duration::from_secs(7)).await;
+            }
+            assert_eq!(Vec::from_iter(runs.into_values()), [[3, 4, 5]; 2], "{order} {slow}");
+            let worker = start_worker(&nodes, 8);
+            for _ in 0..500 {
+                assert_eq!(worker.act(|engine, _| engine.next_record()), None);
+                worker.news().await;
+            }
+        });
+    }
 }
 
 #[test]
 fn a_record_that_is_delivered_alone_does_not_wait_for_the_backlog_of_a_faster_leader() {
     for slow in 0..3 {
         on_three(0, move |nodes| async move {
-            for (group, connection) in queue_with_two_failed_records(&nodes).await {
+            for (group, connection) in queue_with_two_failed_records(&nodes, "none").await {
                 let batch = crate::common::batch(&["b"; 200]);
                 connection.call(&ProduceRequest { group, acks: Acks::Quorum, batch }).await.unwrap();
             }
