@@ -46,6 +46,12 @@ pub(crate) fn check(args: ClusterCheckArgs, servers: &Servers, output: OutputFor
     let verdict = health::check(NodeClient::connect(servers)?.server(), kind, &connect, false)?;
     output.print(&verdict, |Verdict { ok, node, problems, warnings, .. }| {
         let head = match (node, ok) {
+            (None, true) if !warnings.is_empty() => {
+                format!(
+                    "the cluster is healthy, but has {}",
+                    units::counted(warnings.len() as u64, "warning")
+                )
+            }
             (None, true) => "the cluster is healthy".to_owned(),
             (None, false) => "the cluster is not healthy".to_owned(),
             (Some(node), true) => format!("node {node} may restart now"),

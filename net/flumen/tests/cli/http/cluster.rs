@@ -116,6 +116,9 @@ fn the_tools_show_node_ids_all_replicas_and_topics_at_risk() {
         assert!(warnings[0].as_str().unwrap().ends_with(": one") && warnings[1].is_null(), "{warnings}");
     }
     wait_healthy(&cluster);
+    until("the warning in the first line", || {
+        node.run(&["cluster", "check"]).stdout.starts_with(b"the cluster is healthy, but has 1 warning\n")
+    });
 
     // The only replica of a partition goes offline, so the consumer's lag is unknown.
     node.produce(&["one", "--acks", "leader"], "record\n");
