@@ -33,6 +33,7 @@ mod combined;
 mod compaction;
 mod connections;
 mod context;
+mod crashing_workers;
 mod extra_topic;
 pub mod fault;
 mod group;

@@ -2,6 +2,7 @@
 //! renewals.
 
 use super::context::ClusterContext;
+use super::crashing_workers::CrashingWorkers;
 use super::fault::FaultKind;
 use super::healthy_workers::HealthyWorkers;
 use super::partition_client::PartitionClient;
@@ -91,7 +92,8 @@ impl NativeQueue {
                 && self.delivered.borrow()[1].range(first..).next().is_none()
             {
                 context.count("native workers: long jobs delivered once", 1);
-                return HealthyWorkers::run(context).await;
+                HealthyWorkers::run(context).await;
+                return CrashingWorkers::run(context).await;
             }
             context.backend.sleep(LOCK * 8).await;
         }

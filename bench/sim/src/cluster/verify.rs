@@ -7,7 +7,8 @@ use super::producer::Progress;
 use super::reader::{EARLIEST, LATEST, fetch, offset_of};
 use super::sim_node::{self, SimNode};
 use super::{
-    RECOVERY_TIMEOUT, compaction, healthy_workers, native_workers, queue, security, sequenced, transactions,
+    RECOVERY_TIMEOUT, compaction, crashing_workers, healthy_workers, native_workers, queue, security,
+    sequenced, transactions,
 };
 use crate::oracle::{FullRead, Health, Invariant, Memory, PartitionKey};
 use crate::payload::FetchedBatches;
@@ -220,6 +221,8 @@ pub(super) async fn topics(
                 sequenced::TOPIC,
                 native_workers::TOPIC,
                 healthy_workers::TOPIC,
+                crashing_workers::TOPIC,
+                crashing_workers::DEAD_LETTERS,
             ]
             .contains(&name)
     };

@@ -214,7 +214,11 @@ fn three_nodes_become_fewer_and_three_again() {
 fn native_workers_keep_the_locks_of_long_jobs() {
     holds_until(
         "native-workers",
-        vec!["native workers: long jobs delivered once", "healthy workers: jobs in order"],
+        vec![
+            "native workers: long jobs delivered once",
+            "healthy workers: jobs in order",
+            "crashing workers: jobs in order",
+        ],
     );
 }
 
