@@ -277,3 +277,35 @@ fn a_record_that_is_delivered_alone_does_not_wait_for_the_backlog_of_a_faster_le
         });
     }
 }
+
+#[test]
+fn a_record_that_no_worker_can_decode_uses_up_its_deliveries() {
+    on_three(0, |nodes| async move {
+        let settings = [
+            ("queue", "true"),
+            ("queue.retry.ms", "0"),
+            ("queue.lock.ms", "1000"),
+            ("compression.validation.enable", "false"),
+        ];
+        let settings = settings.map(|(key, value)| (key.into(), value.into())).into();
+        let create = CreateTopicRequest { name: "jobs".into(), partitions: 1, settings };
+        let admin = nodes.connect(0, 0).await;
+        call_with_retry(&nodes, &admin, &create).await.unwrap();
+        let metadata = admin.call(&MetadataRequest { topics: vec!["jobs".into()] }).await.unwrap();
+        let group = metadata.topics[0].partitions[0].group;
+        // The header names a codec, but the record is not compressed.
+        let mut batch = crate::common::batch(&["a"]).to_vec();
+        batch[22] = Compression::Zstd as u8;
+        let checksum = crc32c::crc32c(&batch[21..]);
+        batch[17..21].copy_from_slice(&checksum.to_be_bytes());
+        let produce = ProduceRequest { group, acks: Acks::Quorum, batch: batch.into() };
+        connect_to_leader(&nodes, group).await.call(&produce).await.unwrap();
+
+        let (worker, mut errors) = (start_worker(&nodes, 2), 0);
+        for _ in 0..200 {
+            errors += worker.act(|engine, _| engine.next_record()).map(Result::unwrap_err).iter().count();
+            nodes.backend.sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(errors, 5);
+    });
+}
