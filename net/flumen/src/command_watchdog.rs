@@ -21,15 +21,15 @@ use std::sync::{Mutex, PoisonError};
 /// before its children are found. The line `now` skips that wait.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
-level= all= polls=0
+tags= level= all= polls=0
 while read -r first rest; do
     [ "$first" != now ] || { polls=1000; break; }
     tags=$first level=$rest
 done
-while [ -n "$level" ] && [ $((polls += 1)) -le 1000 ]; do
+while [ -n "$tags" ] && [ $((polls += 1)) -le 1000 ]; do
     grep -q "^PPid:[[:space:]]*$PPID\$" /proc/$$/status || break
 done
-[ -z "$level" ] || for file in $(grep -lE "FLUMEN_COMMAND_TAG=($tags)" /proc/[0-9]*/environ); do
+[ -z "$tags" ] || for file in $(grep -lE "FLUMEN_COMMAND_TAG=($tags)" /proc/[0-9]*/environ); do
     file=${file#/proc/}
     level="$level ${file%/environ}"
 done
@@ -50,8 +50,8 @@ pub(crate) struct Watchdog(Mutex<State>);
 
 struct State {
     process: Child,
-    /// The tag of each running command, by pid.
-    commands: BTreeMap<u32, u64>,
+    /// The pid of each command by its tag; `None` while it starts.
+    commands: BTreeMap<u64, Option<u32>>,
 }
 
 impl Watchdog {
@@ -79,11 +79,13 @@ impl Watchdog {
         wait: impl FnOnce(Child) -> io::Result<T>,
     ) -> io::Result<T> {
         let tag = RandomState::new().hash_one(());
-        let child = command.env("FLUMEN_COMMAND_TAG", tag.to_string()).spawn()?;
-        let pid = child.id();
-        self.update(|commands| commands.insert(pid, tag));
-        let result = wait(child);
-        self.update(|commands| commands.remove(&pid));
+        // The worker can die before it has learned the pid.
+        self.update(|commands| commands.insert(tag, None));
+        let result = command.env("FLUMEN_COMMAND_TAG", tag.to_string()).spawn().and_then(|child| {
+            self.update(|commands| commands.insert(tag, Some(child.id())));
+            wait(child)
+        });
+        self.update(|commands| commands.remove(&tag));
         result
     }
 
@@ -97,11 +99,11 @@ impl Watchdog {
         }
     }
 
-    fn update(&self, change: impl FnOnce(&mut BTreeMap<u32, u64>) -> Option<u64>) {
+    fn update<T>(&self, change: impl FnOnce(&mut BTreeMap<u64, Option<u32>>) -> T) {
         let State { process, commands } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         change(commands);
-        let tags = Vec::from_iter(commands.values().map(u64::to_string)).join("|");
-        let pids = Vec::from_iter(commands.keys().map(u32::to_string)).join(" ");
+        let tags = Vec::from_iter(commands.keys().map(u64::to_string)).join("|");
+        let pids = Vec::from_iter(commands.values().flatten().map(u32::to_string)).join(" ");
         let line = format!("{tags} {pids}\n");
         if let Some(input) = &mut process.stdin {
             // The jobs can go on without a watchdog that an operator has killed.
@@ -114,5 +116,21 @@ impl Drop for State {
     fn drop(&mut self) {
         // This closes its input first.
         let _ = self.process.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::process::ExitStatusExt;
+
+    #[test]
+    fn a_command_whose_pid_is_not_known_yet_is_killed_too() {
+        let (watchdog, tag) = (Watchdog::start().unwrap(), RandomState::new().hash_one(()));
+        watchdog.update(|commands| commands.insert(tag, None));
+        let mut command =
+            Command::new("sleep").arg("10").env("FLUMEN_COMMAND_TAG", tag.to_string()).spawn().unwrap();
+        watchdog.kill_commands();
+        assert_eq!(command.wait().unwrap().signal(), Some(9));
     }
 }
