@@ -1,5 +1,6 @@
 //! `flumen queue …`: the subcommands that apply only to queues.
 
+mod job_input;
 mod jobs;
 mod redrive;
 mod running_jobs;

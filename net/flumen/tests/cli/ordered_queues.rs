@@ -107,6 +107,27 @@ fn a_killed_worker_that_leads_its_process_group_takes_its_command_with_it() {
 }
 
 #[test]
+fn a_command_that_outlives_its_killed_worker_still_reads_the_whole_job() {
+    for bytes in [500_000, 2_000_000] {
+        let (_directory, node) = queue_with("");
+        node.ok(&words("topic alter q --set max.message.bytes=3000000"));
+        node.produce(&words("q -K :"), &format!("17:{}\n", "x".repeat(bytes)));
+        let files = tempfile::tempdir().unwrap();
+        // The watchdog finds neither the reader's parent nor its tag.
+        let reader = "touch started; until [ -e go ]; do sleep 0.05; done; wc -c <&3 > new; mv new count";
+        let command =
+            format!("exec 3<&0; env -u FLUMEN_COMMAND_TAG setsid -f timeout 60 sh -c '{reader}'; sleep 600");
+        let mut worker = node.command(&["queue", "consume", "q", "--exec", &command]);
+        let worker = ChildGuard(worker.current_dir(files.path()).spawn().unwrap());
+        until("the job has started", || files.path().join("started").exists());
+        drop(worker);
+        std::fs::write(files.path().join("go"), "").unwrap();
+        until("the job has been read", || files.path().join("count").exists());
+        assert_eq!(std::fs::read_to_string(files.path().join("count")).unwrap(), format!("{bytes}\n"));
+    }
+}
+
+#[test]
 fn a_key_is_not_cancelled_in_part_behind_an_open_transaction() {
     let (_directory, node) = node();
     node.ok(&words("topic create t --queue --set queue.order=key --set queue.schedule.enable=true"));

@@ -4,14 +4,15 @@
 //! exit with those codes too. To tell the two apart, the programs that the command line names are looked up
 //! without running them.
 
+use super::job_input;
 use crate::command_watchdog::Watchdog;
 use flumen_cli::commands::credentials;
 use flumen_model::{Code, Error, Result};
 use std::ffi::OsStr;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 
 /// Commands that only change where later programs are looked up. A lookup repeats them.
 const SETUP: [&str; 3] = ["", "cd", "export"];
@@ -27,15 +28,10 @@ const SHEBANG_BYTES_MAX: u64 = 256;
 /// The shell did not start, or could not find or execute a program of the command.
 pub(super) fn run(command: &str, input: &[u8], watchdog: &Watchdog) -> Result<ExitStatus> {
     let mut shell = Command::new("sh");
-    shell.args(["-c", command]).stdin(Stdio::piped());
+    shell.args(["-c", command]);
     credentials::pass_target(&mut shell);
-    let status = watchdog.run(&mut shell, |mut child| {
-        if let Some(mut stdin) = child.stdin.take() {
-            // The command is not required to read its input.
-            let _ = stdin.write_all(input);
-        }
-        child.wait()
-    });
+    let status = job_input::with_job(input)
+        .and_then(|input| watchdog.run(shell.stdin(input), |mut child| child.wait()));
     let status = status.map_err(|error| cannot_run(command, &error.to_string()))?;
     if matches!(status.code(), Some(126 | 127)) {
         check(command, &parse(command).0)?;
