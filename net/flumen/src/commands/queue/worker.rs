@@ -36,7 +36,8 @@ pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) ->
     let topic = NodeClient::connect(servers)?.topic(&args.name)?;
     if !super::is_queue(&topic) {
         let message = format!(
-            "{0} is not a queue; read it with `flumen consume {0}`, or set queue=true, or promote its mirror",
+            "{0} is not a queue; read it with `flumen consume {0}`, or set queue=true. If it is mirrored, promote \
+             the mirror instead",
             args.name
         );
         return Err(Error::new(Code::InvalidRequest, message));
