@@ -34,7 +34,6 @@ use flumen_rpc::{
     AcquireOutcome, AcquiredRecords, CloseShareSession, LeaveQueue, REFUSED_WAIT, ShareAcquireParams,
     single_result,
 };
-use other_leaders::fetches_in_parallel;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -277,7 +276,7 @@ async fn acquire<B: IoBackend>(
         records_max: if is_ordered { session.pace.limit(requested) } else { requested },
         bytes_max: context.fetch_bytes_max(request.bytes_max),
         whole_batches: request.whole_batches,
-        suspects: if is_ordered && fetches_in_parallel(context) {
+        suspects: if is_ordered && suspects::need_quarantine(context) {
             Suspects::Report
         } else {
             Suspects::Deliver

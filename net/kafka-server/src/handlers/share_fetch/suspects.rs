@@ -1,4 +1,4 @@
-//! The acquisition of a suspect job by a worker that fetches from all leaders at once; see [`Suspects`].
+//! The acquisition of a suspect job by a worker that prefetches, or fetches from all leaders at once; see [`Suspects`].
 
 use super::java::is_java_client;
 use super::other_leaders;
@@ -20,6 +20,16 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// jobs. Its application may exit after its last job. The client then waits for its pending fetches and releases their
 /// jobs, which counts as a delivery.
 const PREFETCH_DELAY: Duration = Duration::from_millis(100);
+
+/// Whether the client fetches while its application runs a job. Java's does, but gets no further job from that node.
+fn prefetches<B: IoBackend>(context: &RequestContext<B>) -> bool {
+    !is_java_client(context) && !other_leaders::is_librdkafka(context)
+}
+
+/// Whether the worker could get a suspect job beside others.
+pub(super) fn need_quarantine<B: IoBackend>(context: &RequestContext<B>) -> bool {
+    other_leaders::fetches_in_parallel(context) || prefetches(context)
+}
 
 /// Acquires records on this node, and a suspect job only in a quarantine.
 pub(super) async fn acquire<B: IoBackend>(
@@ -133,7 +143,7 @@ async fn acquire_in_quarantine<B: IoBackend>(
             return None;
         }
         guard.idle_since = (stage != Stage::Busy).then(|| guard.idle_since.unwrap_or(backend.now()));
-        let step = Step::of(&guard, !is_java_client(context), arrived, backend.now());
+        let step = Step::of(&guard, prefetches(context), arrived, backend.now());
         // A worker that has exited looks idle, and the job would use up a delivery in its abandoned fetch.
         if step == Step::Respond || connection.transport.has_client_closed() {
             break AcquireOutcome::default();

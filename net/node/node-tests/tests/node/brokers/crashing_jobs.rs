@@ -3,7 +3,7 @@
 
 use super::ordered_locks::{fixture_on, sessions_with_two_leaders};
 use crate::brokers::fixture::{SECOND, Three, on_three};
-use crate::share_groups::fixture::{ACCEPT, Member, RELEASE, TOPIC};
+use crate::share_groups::fixture::{ACCEPT, Member, QUEUE, RELEASE, TOPIC, on_a_node};
 use flumen_io::IoBackend;
 use flumen_io::local::{join2, timeout};
 
@@ -276,5 +276,31 @@ fn with_a_limit_of_two_deliveries_a_crash_makes_a_dead_letter_only_of_a_job_that
             }
         }
         assert_eq!((crashes, runs), (3, 1));
+    });
+}
+
+#[test]
+fn on_a_single_node_a_worker_prefetches_no_suspect_job_behind_a_fatal_one() {
+    on_a_node(|fixture| async move {
+        fixture.create(1, &[QUEUE[0], QUEUE[1], ("queue.order", "key")]).await;
+        fixture.produce(0, 2).await;
+        let (mut crashes, mut runs) = (0, 0);
+        let mut worker = fixture.member(TOPIC).await;
+        for _ in 0..30 {
+            match worker.acquire(1, 200).await[..] {
+                [(0, 0, ..)] => {
+                    crashes += 1;
+                    worker.acquire(1, 200).await;
+                    worker = fixture.member(TOPIC).await;
+                    fixture.sleep_ms(7000).await;
+                }
+                [_] => {
+                    runs += 1;
+                    assert_eq!(worker.acknowledge(1, 1, &[ACCEPT]).await, 0);
+                }
+                _ => {}
+            }
+        }
+        assert_eq!((crashes, runs), (5, 1));
     });
 }
