@@ -1,6 +1,6 @@
-//! The quarantine of a Kafka worker that fetches from all leaders of an ordered queue at once. Its crash counts as a
-//! delivery of every job that it holds, so a job that crashes each worker would take jobs that have never run into
-//! the dead letters, and their keys would continue.
+//! The quarantine of a Kafka worker that prefetches, or fetches from all leaders of an ordered queue at once. Its crash
+//! counts as a delivery of every job that it holds, so a job that crashes each worker would take jobs that have never
+//! run into the dead letters, and their keys would continue.
 //!
 //! A job that is delivered alone is *suspect* if its previous delivery ended without an acknowledgement, or if it has
 //! only one delivery left. Such a worker gets it only in a quarantine: the job's leader first makes every partition

@@ -42,26 +42,31 @@ async fn queue_with_a_suspect(three: &Three) {
     }
 }
 
+/// Runs workers that crash on the job of partition 1. Returns their crashes, and the runs of partition 0's job.
+async fn crashes_and_runs(three: &Three) -> (u32, u32) {
+    let (mut crashes, mut runs) = (0, 0);
+    let [mut first, mut second] = java_worker(three).await;
+    for _ in 0..20 {
+        let (harmless, fatal) = join2(first.acquire(500, 500), second.acquire(500, 500)).await;
+        if !fatal.is_empty() {
+            crashes += 1;
+            drop((first, second));
+            three.backend.sleep(20 * SECOND).await;
+            [first, second] = java_worker(three).await;
+        } else if !harmless.is_empty() {
+            runs += 1;
+            assert_eq!(first.acknowledge(0, 0, &[ACCEPT]).await, 0);
+        }
+    }
+    (crashes, runs)
+}
+
 #[test]
 fn a_job_that_crashes_every_worker_does_not_use_up_the_deliveries_of_another_leaders_job() {
     for seed in 31..35 {
         on_three(seed, move |three| async move {
             drop(sessions_with_two_leaders(&three, [1, 1]).await);
-            let (mut crashes, mut runs) = (0, 0);
-            let [mut first, mut second] = java_worker(&three).await;
-            for _ in 0..20 {
-                let (harmless, fatal) = join2(first.acquire(500, 500), second.acquire(500, 500)).await;
-                if !fatal.is_empty() {
-                    crashes += 1;
-                    drop((first, second));
-                    three.backend.sleep(20 * SECOND).await;
-                    [first, second] = java_worker(&three).await;
-                } else if !harmless.is_empty() {
-                    runs += 1;
-                    assert_eq!(first.acknowledge(0, 0, &[ACCEPT]).await, 0);
-                }
-            }
-            assert_eq!((crashes, runs), (5, 1), "seed {seed}");
+            assert_eq!(crashes_and_runs(&three).await, (5, 1), "seed {seed}");
         });
     }
 }
@@ -261,21 +266,7 @@ fn with_a_limit_of_two_deliveries_a_crash_makes_a_dead_letter_only_of_a_job_that
     on_three(31, move |three| async move {
         drop(sessions_with_two_leaders(&three, [1, 1]).await);
         fixture_on(&three, 1).await.set_topic(("queue.deliveries.max", "2")).await;
-        let (mut crashes, mut runs) = (0, 0);
-        let [mut first, mut second] = java_worker(&three).await;
-        for _ in 0..10 {
-            let (harmless, fatal) = join2(first.acquire(500, 500), second.acquire(500, 500)).await;
-            if !fatal.is_empty() {
-                crashes += 1;
-                drop((first, second));
-                three.backend.sleep(20 * SECOND).await;
-                [first, second] = java_worker(&three).await;
-            } else if !harmless.is_empty() {
-                runs += 1;
-                assert_eq!(first.acknowledge(0, 0, &[ACCEPT]).await, 0);
-            }
-        }
-        assert_eq!((crashes, runs), (3, 1));
+        assert_eq!(crashes_and_runs(&three).await, (3, 1));
     });
 }
 

@@ -110,9 +110,9 @@ fn a_worker_keeps_a_short_lock_when_the_leadership_moves_to_an_unreachable_node(
 
 #[test]
 fn a_worker_that_has_started_without_its_leader_outlives_its_only_server() {
-    for freezes in [false, true] {
+    for (freezes, lock_ms) in [(false, 6000), (true, 6000), (true, 500)] {
         on_three(5, move |nodes| async move {
-            let leader = queue_with_a_job(&nodes, 6000).await;
+            let leader = queue_with_a_job(&nodes, lock_ms).await;
             let server = (leader + 1) % 3;
             nodes.hide_from_clients(leader);
             let worker = run_job(&nodes, &[server]).await;
@@ -254,15 +254,14 @@ fn a_worker_whose_server_dies_passes_over_a_node_that_drops_its_packets() {
 }
 
 #[test]
-fn a_forwarded_worker_keeps_a_short_lock_when_its_server_freezes() {
-    on_three(5, |nodes| async move {
-        let leader = queue_with_a_job(&nodes, 500).await;
-        let server = (leader + 1) % 3;
-        nodes.hide_from_clients(leader);
-        let worker = run_job(&nodes, &[server]).await;
-        nodes.cluster.heal_links();
-        nodes.backend.sleep(3 * SECOND).await;
-        nodes.freeze(server);
-        assert_stays_locked(&nodes, &worker, &[leader]).await;
-    });
+fn a_worker_keeps_its_lock_when_all_nodes_respond_later_than_its_silence_timeout() {
+    for (distance, delay_ms) in [(0, 100), (0, 250), (1, 100), (1, 250)] {
+        on_three(5, move |nodes| async move {
+            let leader = queue_with_a_job(&nodes, 1000).await;
+            let worker = run_job(&nodes, &[leader + distance]).await;
+            nodes.backend.sleep(3 * SECOND).await;
+            (0..3).for_each(|node| nodes.delay_clients(node, Duration::from_millis(delay_ms)));
+            assert_stays_locked(&nodes, &worker, &[leader]).await;
+        });
+    }
 }
