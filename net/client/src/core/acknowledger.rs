@@ -19,8 +19,8 @@ use std::time::Duration;
 const LOCK_MS_DEFAULT: u64 = 30_000;
 /// The number of renewals per lock duration.
 const RENEWALS: u32 = 3;
-/// The number of silence timeouts per lock duration. The standby connection must be up after half a renewal interval.
-const SILENCES: u32 = 3 * RENEWALS;
+/// So that the standby connection is up after half a renewal interval, when the leader counts as unresponsive.
+const SILENCE_TIMEOUTS_PER_LOCK: u32 = 3 * RENEWALS;
 /// After a broken connection, the leader of an ordered queue waits only 5 s for a renewal.
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// How often `queue.lock.ms` is read: the queue can be altered or recreated.
@@ -149,6 +149,11 @@ impl Acknowledger {
             Lock { raft_group: *raft_group, partition, offset, end: offset.plus(1), acquired_at: now },
             token.as_ref().map(Arc::downgrade),
         ));
+    }
+
+    /// Brings the next renewal forward for a record whose lock has not been renewed since it `arrived`.
+    pub(crate) fn note_arrival(&mut self, arrived: Moment) {
+        self.renewed_at = self.renewed_at.min(arrived);
     }
 
     /// Stops proxying once the worker has finished all records whose leaders may be unreachable.
@@ -326,7 +331,7 @@ impl Acknowledger {
 
     fn set_lock(&mut self, lock_ms: u64) {
         self.lock_ms = lock_ms;
-        self.session.limit_silence(Duration::from_millis(lock_ms) / SILENCES);
+        self.session.limit_silence(Duration::from_millis(lock_ms) / SILENCE_TIMEOUTS_PER_LOCK);
     }
 
     pub(crate) fn renewal_interval(&self) -> Duration {

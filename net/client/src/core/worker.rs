@@ -18,6 +18,7 @@ use crate::settings::Settings;
 use bytes::Bytes;
 use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
+use flumen_wire::node::FEATURE_CONFIRMED_STARTS;
 use flumen_wire::{LentRecords, SettleRequest, Settlement, TakeReply, TakeRequest, Verdict};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,6 +26,8 @@ use std::time::Duration;
 
 /// Acquired records wait at most this long for the application before they are returned.
 const BUFFER_TIMEOUT: Duration = Duration::from_millis(500);
+/// A record is returned if its leader has not confirmed its start within this time.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval of metadata refreshes, and the longest wait of a request. Both delay the use of an added
 /// partition.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -69,7 +72,10 @@ enum Confirmation {
     /// It is complete, or the record needs none.
     Done,
     Needed,
-    Sent(CallId),
+    Sent {
+        call: CallId,
+        until: Moment,
+    },
 }
 
 /// Whether the application may get a buffered result.
@@ -176,6 +182,11 @@ impl WorkerEngine {
     /// must not start them once those may have expired.
     pub(crate) fn limit_buffering(&mut self, timeout: Duration) {
         self.buffer_timeout = timeout.min(BUFFER_TIMEOUT);
+    }
+
+    /// Since when the buffered records have waited for the application.
+    pub(crate) fn buffered_since(&self) -> Option<Moment> {
+        self.buffered_since
     }
 
     /// The next record, for simulations.
@@ -353,22 +364,21 @@ impl WorkerEngine {
         if now < self.buffered_since.get_or_insert(now).plus(self.buffer_timeout) {
             return;
         }
-        self.buffered_since = None;
-        // The application waits for this record, whose leader is slow. Without a confirmation, a crash does not count.
-        if let Some(Ok(AcquiredRecord { confirmation: sent @ Confirmation::Sent(_), .. })) =
-            self.acquired.front_mut()
-        {
-            *sent = Confirmation::Done;
-            self.buffered_since = Some(now);
-            return;
-        }
+        // An application that waits for a confirmation is not busy, and still wants a record.
+        self.is_wanted &= !self.acquired.front().is_some_and(is_ready);
+        let confirming = self.acquired.pop_front_if(|first| {
+            matches!(first, Ok(AcquiredRecord { confirmation: Confirmation::Sent { until, .. }, .. }) if now < *until)
+        });
         for (raft_group, settlements) in coalesce_ranges(self.buffered(), Verdict::Return) {
             // The leader releases the records of a lost connection by itself.
             let call = self.call_leader(raft_group, settlements, OnLoss::Fail, now);
             self.returning.insert(call, raft_group);
         }
         self.acquired.retain(Result::is_err);
-        self.is_wanted = false;
+        self.buffered_since = confirming.is_some().then_some(now);
+        if let Some(confirming) = confirming {
+            self.acquired.push_front(confirming);
+        }
     }
 
     fn call_leader(
@@ -398,17 +408,18 @@ impl WorkerEngine {
         if self.is_wanted && next.confirmation == Confirmation::Needed {
             let call = self.confirm(next.raft_group, next.record.offset, now);
             if let Some(Ok(next)) = self.acquired.front_mut() {
-                next.confirmation = Confirmation::Sent(call);
+                next.confirmation = Confirmation::Sent { call, until: now.plus(CONFIRMATION_TIMEOUT) };
             }
         }
     }
 
     fn note_confirmation(&mut self, call: CallId, result: &Result<Bytes>) {
         if let Some(Ok(next)) = self.acquired.front_mut()
-            && next.confirmation == Confirmation::Sent(call)
+            && matches!(next.confirmation, Confirmation::Sent { call: sent, .. } if sent == call)
         {
             next.confirmation = Confirmation::Done;
-            if result.as_ref().is_err_and(|error| error.code == Code::NotAcquired) {
+            // The lock may have expired in the buffer, and the job's successor may be running.
+            if result.is_err() {
                 self.acquired.pop_front();
             }
         }
@@ -417,8 +428,7 @@ impl WorkerEngine {
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
         let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
         let InFlight { place, .. } = self.in_flight.swap_remove(index);
-        let source = self.session.proxy_addresses().map_or(Source::Leader, Source::Proxy);
-        match result.and_then(|body| self.unpack(&body, source, now)) {
+        match result.and_then(|body| self.unpack(&body, place, now)) {
             Ok(()) => {}
             Err(error) if is_retriable(&error) && matches!(id, RequestId::Correlation(..)) => {
                 self.refusing.insert(place);
@@ -434,22 +444,26 @@ impl WorkerEngine {
     }
 
     /// Decodes a response and buffers its records.
-    fn unpack(&mut self, body: &Bytes, source: Source, now: Moment) -> Result<()> {
+    fn unpack(&mut self, body: &Bytes, place: Endpoint, now: Moment) -> Result<()> {
         let after_code = body.slice(size_of::<u16>()..);
         let reply = TakeReply::decode_reusing(&after_code, std::mem::take(&mut self.scratch.ranges))?;
         let raft_group = reply.group;
-        let alone =
-            reply.lent.first().filter(|range| range.deliveries > ALONE_AFTER).map(|range| range.first);
-        let result = self.buffer_records(reply, source);
+        let alone = reply.lent.first().filter(|range| range.deliveries > ALONE_AFTER);
+        // A node before release 0.1.4 counts every delivery, and would confirm a job that another worker has finished.
+        let unconfirmed = alone.filter(|_| self.session.has_feature(place, FEATURE_CONFIRMED_STARTS));
+        let unconfirmed = unconfirmed.map(|range| range.first);
+        let confirmation = if unconfirmed.is_some() { Confirmation::Needed } else { Confirmation::Done };
+        let result = self.buffer_records(reply, confirmation);
         // A record that no worker can decode must still use up its deliveries.
-        if let (Err(_), Some(offset)) = (&result, alone) {
+        if let (Err(_), Some(offset)) = (&result, unconfirmed) {
             self.confirm(raft_group, offset, now);
         }
         result
     }
 
     /// Buffers the acquired records among those in a response's batches.
-    fn buffer_records(&mut self, reply: TakeReply, source: Source) -> Result<()> {
+    fn buffer_records(&mut self, reply: TakeReply, confirmation: Confirmation) -> Result<()> {
+        let source = self.session.proxy_addresses().map_or(Source::Leader, Source::Proxy);
         let Scratch { ranges, records, .. } = &mut self.scratch;
         *ranges = reply.lent;
         let topic = self.session.routes().known(&self.queue);
@@ -482,11 +496,7 @@ impl WorkerEngine {
                     deliveries,
                     token: None,
                     source: source.clone(),
-                    confirmation: if deliveries > ALONE_AFTER {
-                        Confirmation::Needed
-                    } else {
-                        Confirmation::Done
-                    },
+                    confirmation,
                 }));
             } else {
                 self.spare_headers.recycle(record);
@@ -569,8 +579,8 @@ pub(crate) fn coalesce_ranges(
 mod tests {
     use super::*;
     use bytes::BytesMut;
-    use flumen_model::UnixMillis;
     use flumen_model::batch::{BatchBuilder, Compression, assign};
+    use flumen_model::{ShardId, UnixMillis};
     use flumen_wire::{FRAME_HEADER_BYTES, encode_acquire_reply_header};
 
     #[test]
@@ -591,7 +601,11 @@ mod tests {
 
         let mut worker = WorkerEngine::new(Settings::default(), "q", 1, WorkerSettings::default()).unwrap();
         let error = worker
-            .unpack(&reply.freeze().slice(FRAME_HEADER_BYTES..), Source::Leader, Moment::default())
+            .unpack(
+                &reply.freeze().slice(FRAME_HEADER_BYTES..),
+                Endpoint::bootstrap(ShardId(0)),
+                Moment::default(),
+            )
             .unwrap_err();
         assert_eq!(error.code, Code::BatchTooLarge);
         assert_eq!(worker.buffered(), [(RaftGroupId(9), Offset(0)), (RaftGroupId(9), Offset(2))]);

@@ -72,7 +72,11 @@ impl Worker {
             self.reactor.engines.acquirer.spare_headers.recycle(record);
         }
         let acquired = self.reactor.poll(wait, |engines, now| {
-            Some(engines.acquirer.next()?.inspect(|acquired| engines.acknowledger.hold(acquired, now)))
+            let arrived = engines.acquirer.buffered_since().unwrap_or(now);
+            Some(engines.acquirer.next()?.inspect(|acquired| {
+                engines.acknowledger.hold(acquired, now);
+                engines.acknowledger.note_arrival(arrived);
+            }))
         });
         Ok(acquired
             .transpose()?

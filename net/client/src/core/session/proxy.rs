@@ -80,10 +80,10 @@ impl Session {
         self.drop_links(|_| true, &error, true, now);
     }
 
-    /// Whether a link is up, and its node could proxy a worker's requests. Nodes before release 0.1.4 cannot.
-    fn forwards_for_workers(&self, place: Endpoint) -> bool {
+    /// Whether a link is up, and its node has a feature.
+    pub(crate) fn has_feature(&self, place: Endpoint, feature: u64) -> bool {
         let connection = self.links.get(&place).filter(|link| link.is_up()).and_then(Link::connection);
-        connection.and_then(Connection::hello).is_some_and(|hello| hello.features & FEATURE_WORKERS != 0)
+        connection.and_then(Connection::hello).is_some_and(|hello| hello.features & feature != 0)
     }
 
     /// The first leader of these partitions that has failed or not responded for `timeout`, while another node
@@ -100,8 +100,9 @@ impl Session {
             let since = link.live.as_ref().and_then(|live| live.waiting_since());
             let waiting_since = since.filter(|_| link.last_error.is_none());
             let is_late = link.last_error.is_some() || waiting_since?.until(now) >= timeout;
-            let has_proxy =
-                self.forwards_for_workers(if place.node == BOOTSTRAP { STANDBY } else { PRIMARY });
+            let other = if place.node == BOOTSTRAP { STANDBY } else { PRIMARY };
+            // A node before release 0.1.4 cannot proxy a worker's requests.
+            let has_proxy = self.has_feature(other, FEATURE_WORKERS);
             (!self.uses_proxy && is_late && has_proxy).then_some(Unresponsive { place, waiting_since })
         })
     }

@@ -309,3 +309,21 @@ fn a_record_that_no_worker_can_decode_uses_up_its_deliveries() {
         assert_eq!(errors, 5);
     });
 }
+
+#[test]
+fn a_worker_does_not_start_a_retried_record_without_the_leaders_confirmation() {
+    on_three(0, |nodes| async move {
+        queue_with_two_failed_records(&nodes, "key").await;
+        let worker = start_worker(&nodes, 2);
+        next_record(&worker).await;
+        nodes.backend.sleep(Duration::from_millis(100)).await;
+        (0..3).for_each(|node| nodes.hide_from_clients(node));
+        for _ in 0..400 {
+            assert!(!matches!(worker.act(|engine, _| engine.next_record()), Some(Ok(_))));
+            nodes.backend.sleep(Duration::from_millis(10)).await;
+        }
+        nodes.cluster.heal_links();
+        nodes.backend.sleep(Duration::from_secs(10)).await;
+        assert_eq!(next_record(&worker).await.deliveries, 3);
+    });
+}
