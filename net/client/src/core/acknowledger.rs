@@ -84,6 +84,7 @@ pub struct Acknowledger {
     pending: usize,
     first_error: Option<Error>,
     lock_ms: u64,
+    has_requested_lock: bool,
     renewed_at: Moment,
     refresh_at: Moment,
     /// When to check whether the leaders respond.
@@ -108,6 +109,7 @@ impl Acknowledger {
             responses: VecDeque::new(),
             first_error: None,
             lock_ms: LOCK_MS_DEFAULT,
+            has_requested_lock: false,
             renewed_at: Moment::default(),
             refresh_at: Moment::default(),
             check_at: Moment::default(),
@@ -329,6 +331,13 @@ impl Acknowledger {
         }
     }
 
+    /// Requests the queue's `queue.lock.ms`.
+    fn request_lock(&mut self, now: Moment) {
+        self.has_requested_lock = true;
+        let request = MetadataRequest { topics: vec![self.queue.clone()] };
+        self.session.call(request, Route::Shard(ShardId(0)), OnLoss::Retry, now);
+    }
+
     fn set_lock(&mut self, lock_ms: u64) {
         self.lock_ms = lock_ms;
         self.session.limit_silence(Duration::from_millis(lock_ms) / SILENCE_TIMEOUTS_PER_LOCK);
@@ -401,8 +410,10 @@ impl Engine for Acknowledger {
         }
         if self.refresh_at().is_some_and(|at| at <= now) {
             self.refresh_at = now.plus(LOCK_REFRESH_INTERVAL);
-            let request = MetadataRequest { topics: vec![self.queue.clone()] };
-            self.session.call(request, Route::Shard(ShardId(0)), OnLoss::Retry, now);
+            self.request_lock(now);
+        } else if !self.has_requested_lock {
+            // Finding a node that responds can take longer than the first job's lock.
+            self.request_lock(now);
         }
         if self.renew_at().is_some_and(|at| at <= now) {
             self.renew_all(now);

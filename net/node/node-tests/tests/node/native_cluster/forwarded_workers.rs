@@ -265,3 +265,13 @@ fn a_worker_keeps_its_lock_when_all_nodes_respond_later_than_its_silence_timeout
         });
     }
 }
+
+#[test]
+fn a_worker_keeps_the_short_lock_of_its_first_job_when_its_first_server_is_silent() {
+    on_three(5, |nodes| async move {
+        let leader = queue_with_a_job(&nodes, 500).await;
+        nodes.hide_from_clients((leader + 1) % 3);
+        let worker = run_job(&nodes, &[leader + 1, leader + 2, leader]).await;
+        assert_stays_locked(&nodes, &worker, &[leader]).await;
+    });
+}
