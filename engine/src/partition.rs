@@ -46,7 +46,9 @@ pub(crate) use producer_budget::ProducerBudget;
 pub(crate) use queue_size::{QueueSize, UnfinishedBytes};
 pub use reading::TailRead;
 pub use remote_log::RemoteLog;
-pub(crate) use share_groups::{offer_jobs_again, unknown_share_group, withdraw_jobs};
+pub(crate) use share_groups::{
+    offer_jobs_again, renew_uncommitted_locks, unknown_share_group, withdraw_jobs,
+};
 pub(crate) use state::PartitionState;
 pub use watchers::Watch;
 pub(crate) use watchers::WatcherPacer;

@@ -15,7 +15,7 @@ use crate::shares::{
     Rules, Share, Shares, Terms,
 };
 use bytes::Bytes;
-use flumen_io::IoBackend;
+use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::SHARE_GROUPS_PER_PARTITION_MAX;
 use flumen_model::{Code, Error, Offset, Result};
 use flumen_replication::{Index, Term};
@@ -297,6 +297,16 @@ pub(crate) fn withdraw_jobs<B: IoBackend>(
         && let Some(acquisitions) = shares.acquisitions.borrow_mut().get_mut(share)
     {
         acquisitions.withdraw(holder, acquired, ledger);
+    }
+}
+
+/// Renews the expired locks that are still being written.
+pub(crate) fn renew_uncommitted_locks<B: IoBackend>(partition: &Partition<B>, share: &str, now: Mono) {
+    let shares = &partition.shares;
+    if let Some(ledger) = shares.ledgers.borrow().get(share)
+        && let Some(acquisitions) = shares.acquisitions.borrow_mut().get_mut(share)
+    {
+        acquisitions.renew_uncommitted_locks(ledger, now);
     }
 }
 

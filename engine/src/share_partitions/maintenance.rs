@@ -6,17 +6,13 @@ use super::finished_jobs::awaits_owner;
 use super::locks::propose_unreplicated_locks;
 use crate::groups::Now;
 use crate::oneshot::Receiver;
-use crate::partition::{Partition, QueueSize, move_log_start_command};
+use crate::partition::{Partition, QueueSize, move_log_start_command, renew_uncommitted_locks};
 use crate::shard::shutting_down;
-use crate::shares::{DeadLetterReason, RecordState};
+use crate::shares::{DeadLetterReason, EXPIRY_CHECK_INTERVAL, RecordState};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Offset, RaftGroupId, Result};
 use std::ops::Range;
 use std::rc::Rc;
-use std::time::Duration;
-
-/// The maintenance interval for partitions with acquired records.
-const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A range of records that must be written to the dead-letter topic.
 pub struct DeadLetterRange<B: IoBackend> {
@@ -60,7 +56,12 @@ impl<B: IoBackend> SharePartitions<B> {
         share: &str,
         ended: Option<u64>,
     ) -> Result<Option<Receiver<Result<()>>>> {
+        // Renewals wait for the journal like any other request. The next check discounts this time as a pause.
+        if ended.is_none() && self.is_ordered(partition, share) && !self.shard.admits(0) {
+            return Ok(None);
+        }
         let now = self.delivery_time();
+        renew_uncommitted_locks(partition, share, now.mono);
         let states = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
             if rules.order.by_key {
                 acquisitions.discount_pause(now.mono);
@@ -93,7 +94,7 @@ impl<B: IoBackend> SharePartitions<B> {
                 self.more.notified().await;
                 continue;
             }
-            self.shard.backend.sleep(MAINTENANCE_INTERVAL).await;
+            self.shard.backend.sleep(EXPIRY_CHECK_INTERVAL).await;
             self.decompressed.drop_unused(self.shard.backend.now());
             let raft_groups = self.raft_groups.borrow().clone();
             for raft_group in raft_groups {

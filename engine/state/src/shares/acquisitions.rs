@@ -9,6 +9,7 @@ mod progress;
 mod quarantines;
 mod redelivery;
 mod reservations;
+mod stalls;
 mod worker_risks;
 
 pub use indexed::{IndexedJobs, Scan};
@@ -16,6 +17,7 @@ pub use job_states::JobState;
 pub use locks::{DISCONNECT_GRACE, HeldLocks, Liveness, LockExtension, TIME_FOR_JOBS_MAX};
 pub use quarantines::{QuarantineId, QuarantineStatus, Suspects};
 pub use reservations::{Contact, long_fetch_after};
+pub use stalls::EXPIRY_CHECK_INTERVAL;
 pub use worker_risks::WorkerRisks;
 
 use super::gaps::WindowGaps;

@@ -19,9 +19,6 @@ pub const TIME_FOR_JOBS_MAX: Duration = Duration::from_secs(300);
 /// How long the locks of an ordered queue outlast their worker's connection.
 pub const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
 
-/// After this long without a check for expired locks, the leader counts as paused.
-const PAUSED_AFTER: Duration = Duration::from_secs(1);
-
 /// The connection of a lock that waits for its member's next fetch in any session.
 pub(super) const NO_SESSION: u64 = 0;
 
@@ -292,31 +289,6 @@ impl Acquisitions {
             self.recent_risks.record_contact(contact, now);
         }
         held
-    }
-
-    /// Gives the locks back the time in which the leader was paused or had no lease, and so could not receive
-    /// renewals. Call it before every check for expired locks.
-    pub fn discount_pause(&mut self, now: Mono) {
-        let paused_at = std::mem::replace(&mut self.expiry_checked_at, now).plus(PAUSED_AFTER);
-        if now <= paused_at {
-            return;
-        }
-        let pause = now.since(paused_at);
-        let mut shifted = Vec::new();
-        for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
-            if let Slot::Acquired { since, until, lock, is_disconnected, busy_until, .. } = &mut slot
-                && *since < paused_at
-            {
-                // The worker may have renewed or disconnected since the pause.
-                let latest = now.plus(if *is_disconnected { DISCONNECT_GRACE.min(*lock) } else { *lock });
-                (*since, *until) = (since.plus(pause), until.plus(pause).min(latest).max(*until));
-                if *busy_until > paused_at {
-                    *busy_until = busy_until.plus(pause);
-                }
-                shifted.push((range.clone(), slot));
-            }
-        }
-        self.slots.extend(shifted);
     }
 
     /// Notes that a worker has renewed these jobs, and so still has them.

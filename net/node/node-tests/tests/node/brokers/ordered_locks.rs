@@ -7,6 +7,7 @@ use flumen_io::IoBackend;
 use flumen_kafka::codes;
 use flumen_wire::TakeRequest;
 use std::rc::Rc;
+use std::time::Duration;
 
 pub(super) async fn fixture_on(three: &Three, id: i32) -> Fixture {
     Fixture { backend: three.backend.clone(), admin: three.client(id).await }
@@ -68,18 +69,21 @@ fn a_silent_member_gets_no_such_time_after_a_process_has_exited() {
     }
 }
 
-/// A native worker takes a job with a lock of 10 s, and never renews it.
-async fn pause_under_a_lock(three: Rc<Three>, replicas: i16) {
+/// A native worker takes a job with a lock of 10 s, and never renews it. The nodes pause `after` that.
+async fn pause_under_a_lock(three: Rc<Three>, replicas: i16, after: Duration) {
     let settings = [QUEUE[0], QUEUE[1], ("queue.order", "key"), ("queue.lock.ms", "10000")];
     three.make(topic(TOPIC, 1, replicas, &settings)).await;
     let leader = three.leader(TOPIC).await;
-    fixture_on(&three, leader).await.produce(0, 1).await;
     let workers = [three.worker_client(leader, 0).await, three.worker_client(leader, 1).await];
     let groups = workers[0].groups(TOPIC).await;
     let take = TakeRequest { groups, worker: 1, records_max: 1, bytes_max: 1024, wait_ms: 1000 };
+    // The leader does not check the locks of an idle partition.
+    let _ = [workers[0].call(&take).await, workers[1].call(&take).await];
+    three.backend.sleep(2 * SECOND).await;
+    fixture_on(&three, leader).await.produce(0, 1).await;
     let taken = [workers[0].call(&take).await, workers[1].call(&take).await];
     assert_eq!(taken.iter().flatten().flat_map(|reply| &reply.lent).count(), 1, "{taken:?}");
-    three.backend.sleep(2 * SECOND).await;
+    three.backend.sleep(after).await;
     three.pause(&[1, 2, 3], 20 * SECOND).await;
     three.backend.sleep(6 * SECOND).await;
     assert!(!has_free_job(&three, leader).await, "{replicas} replicas");
@@ -89,8 +93,8 @@ async fn pause_under_a_lock(three: Rc<Three>, replicas: i16) {
 
 #[test]
 fn the_time_for_which_the_leader_is_paused_does_not_count_against_a_lock() {
-    for replicas in [1, 3] {
-        on_three(31, move |three| pause_under_a_lock(three, replicas));
+    for (replicas, after) in [(1, 2 * SECOND), (3, 2 * SECOND), (1, Duration::ZERO)] {
+        on_three(31, move |three| pause_under_a_lock(three, replicas, after));
     }
 }
 
