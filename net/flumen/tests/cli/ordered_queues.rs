@@ -3,6 +3,7 @@
 use crate::common::{ChildGuard, Node, assert_output, node, output_text, send_signal, start_command, until};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
 fn words(line: &str) -> Vec<&str> {
@@ -281,4 +282,22 @@ fn a_worker_says_that_it_has_lost_a_lock_while_the_command_still_runs() {
     until("the worker says so", || {
         std::fs::read_to_string(&notes).unwrap().contains("lock of q/0 0 was lost")
     });
+}
+
+#[test]
+fn a_worker_renews_its_locks_while_nothing_reads_its_notes() {
+    let (_directory, node) = queue_with("17:long\n");
+    node.ok(&words("topic alter q --set queue.lock.ms=1500"));
+    let files = tempfile::tempdir().unwrap();
+    // The failing job fills the pipe, and the worker then blocks in its note about that job.
+    let command =
+        "[ $(cat) = long ] && touch started && exec sleep 600; timeout 0.5 yes >&2; touch failed; exit 1";
+    let mut worker = node.command(&words("queue consume q --parallel 2 --exec"));
+    worker.arg(command).current_dir(files.path()).stderr(Stdio::piped());
+    let _worker = ChildGuard(worker.spawn().unwrap());
+    until("the job has started", || files.path().join("started").exists());
+    node.produce(&words("q -K :"), "18:failing\n");
+    until("the other job has failed", || files.path().join("failed").exists());
+    std::thread::sleep(Duration::from_secs(3));
+    assert!(states(&node, "").contains("0:running"));
 }

@@ -20,6 +20,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, timeout};
 
@@ -47,9 +48,13 @@ pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) ->
     }
 
     let format = if output == OutputFormat::Json { &Format::Json } else { &args.format };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime
-        .map_err(|error| Error::new(Code::LimitReached, format!("failed to start the client: {error}")))?;
+    // The renewals need their own thread, because a note blocks while the commands keep the standard error full.
+    let mut runtime =
+        if args.exec.is_some() { Builder::new_multi_thread() } else { Builder::new_current_thread() };
+    let runtime =
+        runtime.worker_threads(1).enable_all().build().map_err(|error| {
+            Error::new(Code::LimitReached, format!("failed to start the client: {error}"))
+        })?;
     let client = Client::with_bootstrap_servers(servers.clone(), settings()).with_security(security());
     let is_ordered = topic.settings.iter().any(|(key, value)| key == "queue.order" && value == "key");
     runtime.block_on(work(args, &client, format, &stop, RunningJobs::new(is_ordered)))
@@ -184,7 +189,6 @@ async fn run_all(
         let input = input_of(jobs.job(run), format);
         let command = command.to_owned();
         let watchdog = watchdog.clone();
-        // On another thread, so that the runtime keeps renewing the record's lock.
         commands.spawn_blocking(move || (run, shell::run(&command, &input, &watchdog)));
     }
 }
