@@ -84,6 +84,7 @@ pub struct Acknowledger {
     pending: usize,
     first_error: Option<Error>,
     lock_ms: u64,
+    is_ordered: bool,
     has_requested_lock: bool,
     renewed_at: Moment,
     refresh_at: Moment,
@@ -109,6 +110,7 @@ impl Acknowledger {
             responses: VecDeque::new(),
             first_error: None,
             lock_ms: LOCK_MS_DEFAULT,
+            is_ordered: false,
             has_requested_lock: false,
             renewed_at: Moment::default(),
             refresh_at: Moment::default(),
@@ -145,17 +147,16 @@ impl Acknowledger {
         if self.held.is_empty() {
             self.renewed_at = now;
         }
+        // The first renewal must not wait for a handshake.
+        if let Some(leader) = self.session.routes().endpoint(*raft_group) {
+            self.session.link(leader, now);
+        }
         let partition = record.partition;
         let offset = record.offset;
         self.held.push_back((
             Lock { raft_group: *raft_group, partition, offset, end: offset.plus(1), acquired_at: now },
             token.as_ref().map(Arc::downgrade),
         ));
-    }
-
-    /// Brings the next renewal forward for a record whose lock has not been renewed since it `arrived`.
-    pub(crate) fn note_arrival(&mut self, arrived: Moment) {
-        self.renewed_at = self.renewed_at.min(arrived);
     }
 
     /// Stops proxying once the worker has finished all records whose leaders may be unreachable.
@@ -261,6 +262,13 @@ impl Acknowledger {
     }
 
     fn call(&mut self, lock: Lock, verdict: Verdict, now: Moment) {
+        // Renewals must not pile up while a leader is unreachable.
+        let covers = |(retried, _): &(Lock, Verdict)| {
+            retried.raft_group == lock.raft_group && retried.offset <= lock.offset && lock.end <= retried.end
+        };
+        if verdict == Verdict::Renew && self.calls.values().any(covers) {
+            return;
+        }
         self.prepare(lock, verdict);
         let call = self.call_leader(self.request.clone(), now);
         self.calls.insert(call, (lock, verdict));
@@ -325,7 +333,7 @@ impl Acknowledger {
             Notice::CallCompleted { call, result } => match self.calls.remove(&call) {
                 Some((lock, verdict)) => self.complete(lock, verdict, result.err(), now),
                 None if self.awaited.remove(&call) => self.responses.push_back((call, result)),
-                None => self.set_lock(lock_ms_in(result).unwrap_or(self.lock_ms)),
+                None => self.apply_settings(result),
             },
             _ => {}
         }
@@ -338,9 +346,17 @@ impl Acknowledger {
         self.session.call(request, Route::Shard(ShardId(0)), OnLoss::Retry, now);
     }
 
-    fn set_lock(&mut self, lock_ms: u64) {
-        self.lock_ms = lock_ms;
-        self.session.limit_silence(Duration::from_millis(lock_ms) / SILENCE_TIMEOUTS_PER_LOCK);
+    fn apply_settings(&mut self, metadata: Result<Bytes>) {
+        let reply = metadata.and_then(|body| decode_reply::<MetadataRequest>(&body)).ok();
+        let Some(queue) = reply.as_ref().and_then(|reply| reply.topics.first()) else { return };
+        self.is_ordered = queue.settings.iter().any(|(key, value)| key == "queue.order" && value == "key");
+        self.lock_ms = lock_ms_of(&queue.settings).unwrap_or(self.lock_ms);
+        self.session.limit_silence(Duration::from_millis(self.lock_ms) / SILENCE_TIMEOUTS_PER_LOCK);
+    }
+
+    /// The age from which a job of an ordered queue must not start, because a renewal may come too late.
+    pub(crate) fn job_age_max(&self) -> Option<Duration> {
+        self.is_ordered.then(|| Duration::from_millis(self.lock_ms) / RENEWALS * (RENEWALS - 1))
     }
 
     pub(crate) fn renewal_interval(&self) -> Duration {
@@ -384,19 +400,10 @@ impl Acknowledger {
                 run.end = next.end;
                 index += 1;
             }
-            // Renewals must not pile up while a leader is unreachable.
-            let covers = |(retried, _): &(Lock, Verdict)| {
-                retried.raft_group == run.raft_group && retried.offset <= run.offset && run.end <= retried.end
-            };
-            if !self.calls.values().any(covers) {
-                self.send(run, Verdict::Renew, now);
-            }
+            // An earlier renewal is no substitute: its response may be waiting behind that of a slow accept.
+            self.send(run, Verdict::Renew, now);
         }
     }
-}
-
-fn lock_ms_in(metadata: Result<Bytes>) -> Option<u64> {
-    lock_ms_of(&decode_reply::<MetadataRequest>(&metadata.ok()?).ok()?.topics.first()?.settings)
 }
 
 impl Engine for Acknowledger {
@@ -412,7 +419,8 @@ impl Engine for Acknowledger {
             self.refresh_at = now.plus(LOCK_REFRESH_INTERVAL);
             self.request_lock(now);
         } else if !self.has_requested_lock {
-            // Finding a node that responds can take longer than the first job's lock.
+            // Finding a node that responds, and then the leaders, can take longer than the first job's lock.
+            self.session.routes().topic(&self.queue);
             self.request_lock(now);
         }
         if self.renew_at().is_some_and(|at| at <= now) {

@@ -28,6 +28,8 @@ use std::time::Duration;
 const BUFFER_TIMEOUT: Duration = Duration::from_millis(500);
 /// A record is returned if its leader has not confirmed its start within this time.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// A record starts with a renewal once it has waited for this fraction of its maximum age.
+const LATE_FRACTION: u32 = 20;
 /// The interval of metadata refreshes, and the longest wait of a request. Both delay the use of an added
 /// partition.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -104,6 +106,8 @@ enum Presence {
 struct InFlight {
     id: RequestId,
     place: Endpoint,
+    /// The longest time for which its response may have waited in the socket.
+    unread_for: Duration,
 }
 
 /// A request is a call, which allocates, only while its leader is not connected or has refused the last one.
@@ -142,6 +146,11 @@ pub struct WorkerEngine {
     /// Since when the records in `acquired` wait for the application.
     buffered_since: Option<Moment>,
     buffer_timeout: Duration,
+    /// The earliest time at which a record in `acquired` may have reached the socket.
+    arrived_at: Moment,
+    age_max: Option<Duration>,
+    /// Records were returned for their age since [`WorkerEngine::take_aged_out`].
+    has_aged_out: bool,
     refresh_at: Moment,
     /// No request is sent before this time.
     retry_at: Moment,
@@ -169,6 +178,9 @@ impl WorkerEngine {
             acquired: VecDeque::new(),
             buffered_since: None,
             buffer_timeout: BUFFER_TIMEOUT,
+            arrived_at: Moment::default(),
+            age_max: None,
+            has_aged_out: false,
             refresh_at: Moment::default().plus(REFRESH_INTERVAL),
             retry_at: Moment::default(),
             presence: Presence::NeverSeen,
@@ -184,9 +196,31 @@ impl WorkerEngine {
         self.buffer_timeout = timeout.min(BUFFER_TIMEOUT);
     }
 
-    /// Since when the buffered records have waited for the application.
-    pub(crate) fn buffered_since(&self) -> Option<Moment> {
-        self.buffered_since
+    /// Returns records that may have arrived `age_max` ago, even if the application waits for them.
+    pub(crate) fn limit_age(&mut self, age_max: Option<Duration>) {
+        self.age_max = age_max;
+    }
+
+    /// Whether [`WorkerEngine::limit_age`] has applied since the last call.
+    pub(crate) fn take_aged_out(&mut self) -> bool {
+        std::mem::take(&mut self.has_aged_out)
+    }
+
+    /// Notes that the sockets were not read for this long.
+    pub(crate) fn note_pause(&mut self, pause: Duration) {
+        self.in_flight.iter_mut().for_each(|request| request.unread_for = request.unread_for.max(pause));
+    }
+
+    /// Restarts the lock of a record that has waited, as the application gets it. The acknowledger may not be connected
+    /// to its leader yet, and the application may make no further call during the job.
+    pub(crate) fn renew_if_late(&mut self, acquired: &AcquiredRecord, now: Moment) {
+        if self.age_max.is_some_and(|age_max| self.arrived_at.until(now) >= age_max / LATE_FRACTION)
+            && let Some(leader) = self.session.routes().endpoint(acquired.raft_group)
+        {
+            let settlements = vec![renewal_of(acquired.record.offset)];
+            let request = SettleRequest { group: acquired.raft_group, worker: self.worker, settlements };
+            self.session.send_once(&request, leader, now);
+        }
     }
 
     /// The next record, for simulations.
@@ -327,7 +361,7 @@ impl WorkerEngine {
             let route = Route::Leader { topic: self.queue.to_string(), raft_group: request.groups[0] };
             RequestId::Call(self.session.call(request.clone(), route, OnLoss::Retry, now))
         });
-        self.in_flight.push(InFlight { id, place });
+        self.in_flight.push(InFlight { id, place, unread_for: Duration::ZERO });
         // A fixed stride could always skip the same partitions of a leader.
         self.turn = self.session.rng().next() as usize;
         self.scratch.raft_groups = request.groups;
@@ -361,9 +395,11 @@ impl WorkerEngine {
             self.buffered_since = None;
             return;
         }
-        if now < self.buffered_since.get_or_insert(now).plus(self.buffer_timeout) {
+        let is_aged = self.age_max.is_some_and(|age_max| self.arrived_at.until(now) >= age_max);
+        if now < self.buffered_since.get_or_insert(now).plus(self.buffer_timeout) && !is_aged {
             return;
         }
+        self.has_aged_out |= is_aged;
         // An application that waits for a confirmation is not busy, and still wants a record.
         self.is_wanted &= !self.acquired.front().is_some_and(is_ready);
         let confirming = self.acquired.pop_front_if(|first| {
@@ -376,6 +412,7 @@ impl WorkerEngine {
         }
         self.acquired.retain(Result::is_err);
         self.buffered_since = confirming.is_some().then_some(now);
+        self.arrived_at = now;
         if let Some(confirming) = confirming {
             self.acquired.push_front(confirming);
         }
@@ -398,8 +435,7 @@ impl WorkerEngine {
     }
 
     fn confirm(&mut self, raft_group: RaftGroupId, first: Offset, now: Moment) -> CallId {
-        let renewal = Settlement { first, end: first.plus(1), verdict: Verdict::Renew };
-        self.call_leader(raft_group, vec![renewal], OnLoss::Retry, now)
+        self.call_leader(raft_group, vec![renewal_of(first)], OnLoss::Retry, now)
     }
 
     /// Confirms the start of the record that the application waits for.
@@ -427,8 +463,14 @@ impl WorkerEngine {
 
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
         let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
-        let InFlight { place, .. } = self.in_flight.swap_remove(index);
-        match result.and_then(|body| self.unpack(&body, place, now)) {
+        let InFlight { place, unread_for, .. } = self.in_flight.swap_remove(index);
+        let buffered = self.acquired.len();
+        let result = result.and_then(|body| self.unpack(&body, place, now));
+        if self.acquired.len() > buffered {
+            let arrived_at = Moment(now.0.saturating_sub(unread_for));
+            self.arrived_at = if buffered == 0 { arrived_at } else { arrived_at.min(self.arrived_at) };
+        }
+        match result {
             Ok(()) => {}
             Err(error) if is_retriable(&error) && matches!(id, RequestId::Correlation(..)) => {
                 self.refusing.insert(place);
@@ -555,6 +597,10 @@ impl Engine for WorkerEngine {
         let return_at = self.buffered_since.map(|since| since.plus(self.buffer_timeout));
         earlier(self.session.deadline(now), earlier(return_at, retry))
     }
+}
+
+fn renewal_of(offset: Offset) -> Settlement {
+    Settlement { first: offset, end: offset.plus(1), verdict: Verdict::Renew }
 }
 
 /// Merges records into contiguous offset ranges with the same verdict, by partition.

@@ -34,6 +34,9 @@ pub(crate) trait Engines {
 
     /// Passes one engine's state to another.
     fn before_step(&mut self) {}
+
+    /// Notes that the data which was just read may have waited this long in its socket.
+    fn note_pause(&mut self, _: Duration) {}
 }
 
 impl<E: Engine> Engines for E {
@@ -202,10 +205,15 @@ impl<E: Engines> Reactor<E> {
 
     /// Waits for events, handles them, and returns the time.
     pub(super) fn turn(&mut self, wait: Duration) -> Moment {
+        let last_read_at = self.read_at;
         if !self.read_directly(wait) {
             self.handle_events(wait);
         }
         let now = self.read_at;
+        // After a pause, the first turn never waits.
+        if wait.is_zero() {
+            self.engines.note_pause(last_read_at.until(now));
+        }
         let is_late = |socket: &Socket| socket.deadline().is_some_and(|deadline| deadline <= now);
         while let Some((&token, _)) = self.sockets.iter().find(|(_, socket)| is_late(socket)) {
             self.on_event(token, now);

@@ -4,13 +4,18 @@ use super::reactor::{Engines, Reactor};
 use super::{Client, Waker};
 use crate::Record;
 use crate::core::acknowledger::Acknowledger;
+use crate::core::moment::Moment;
 use crate::core::session::Engine;
-use crate::core::worker::{WorkerEngine, WorkerSettings};
+use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings};
 use crate::settings::random;
 use flumen_model::{Error, Offset, PartitionNumber, Result};
 use flumen_wire::Verdict;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
+
+/// How long a call waits after it has returned jobs that were too old. A worker that polls rarely and does not wait
+/// would otherwise read every response too late.
+const REACQUIRE_WAIT: Duration = Duration::from_millis(500);
 
 /// The outcome of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +38,15 @@ struct WorkerEngines {
     acknowledger: Acknowledger,
 }
 
+impl WorkerEngines {
+    fn start_next(&mut self, now: Moment) -> Option<Result<AcquiredRecord>> {
+        Some(self.acquirer.next()?.inspect(|acquired| {
+            self.acknowledger.hold(acquired, now);
+            self.acquirer.renew_if_late(acquired, now);
+        }))
+    }
+}
+
 impl Engines for WorkerEngines {
     const COUNT: u64 = 2;
 
@@ -42,6 +56,11 @@ impl Engines for WorkerEngines {
 
     fn before_step(&mut self) {
         self.acquirer.limit_buffering(self.acknowledger.renewal_interval());
+        self.acquirer.limit_age(self.acknowledger.job_age_max());
+    }
+
+    fn note_pause(&mut self, pause: Duration) {
+        self.acquirer.note_pause(pause);
     }
 }
 
@@ -66,18 +85,18 @@ impl Worker {
     }
 
     /// The next record and a lower bound on its delivery count, or `None` after `wait`.
+    ///
+    /// A job of an ordered queue is acquired anew if its lock may have expired since the last call. That can take half
+    /// a second, even with a shorter `wait`.
     pub fn acquire(&mut self, wait: Duration) -> Result<Option<(&Record, u8)>> {
         self.has_started = true;
         if let Some(record) = self.borrowed.take() {
             self.reactor.engines.acquirer.spare_headers.recycle(record);
         }
-        let acquired = self.reactor.poll(wait, |engines, now| {
-            let arrived = engines.acquirer.buffered_since().unwrap_or(now);
-            Some(engines.acquirer.next()?.inspect(|acquired| {
-                engines.acknowledger.hold(acquired, now);
-                engines.acknowledger.note_arrival(arrived);
-            }))
-        });
+        let mut acquired = self.reactor.poll(wait, WorkerEngines::start_next);
+        if self.reactor.engines.acquirer.take_aged_out() && acquired.is_none() && wait < REACQUIRE_WAIT {
+            acquired = self.reactor.poll(REACQUIRE_WAIT, WorkerEngines::start_next);
+        }
         Ok(acquired
             .transpose()?
             .map(|acquired| (&*self.borrowed.insert(acquired.record), acquired.deliveries)))
@@ -138,7 +157,9 @@ impl Worker {
         if is_flushed || acquirer.has_acquired() || !self.has_started {
             Duration::ZERO
         } else {
-            self.reactor.timeout()
+            // A response that ends a longer pause would count as too old.
+            let pause_max = acknowledger.job_age_max().map_or(Duration::MAX, |age_max| age_max / 2);
+            self.reactor.timeout().min(pause_max)
         }
     }
 

@@ -1,8 +1,8 @@
 //! Tests of the blocking queue worker, on a real node.
 
-use crate::common::{node, numbers, send_signal, until};
+use crate::common::{Node, node, numbers, send_signal, until};
 use flumen_client::WorkerSettings;
-use flumen_client::blocking::Client;
+use flumen_client::blocking::{Client, Worker};
 use flumen_client::model::Code;
 use std::time::Duration;
 
@@ -96,4 +96,49 @@ fn a_worker_does_not_start_a_buffered_job_whose_short_lock_has_expired() {
         }
     }
     assert!(busy.acquire(Some(Duration::ZERO)).unwrap().is_none());
+}
+
+/// An ordered queue with two jobs for one key. The first is in the socket of the returned worker.
+fn worker_with_an_unread_job(node: &Node, lock_ms: u32) -> (Client, Worker) {
+    let lock = format!("queue.lock.ms={lock_ms}");
+    let settings = ["--set", "queue.order=key", "--set", &lock, "--set", "queue.retry.ms=0"];
+    node.ok(&[&["topic", "create", "q", "--queue", "--partitions", "1"][..], &settings].concat());
+    let client = Client::new(&node.addr.to_string(), Default::default());
+    let mut worker = client.worker("q", WorkerSettings::default()).unwrap();
+    assert!(worker.acquire(Some(Duration::from_secs(1))).unwrap().is_none());
+    node.produce(&["q", "-K", ":"], "17:new\n17:amend\n");
+    (client, worker)
+}
+
+#[test]
+fn a_worker_does_not_start_a_job_whose_lock_has_expired_in_its_socket() {
+    let (_directory, node) = node();
+    let (client, mut late) = worker_with_an_unread_job(&node, 1000);
+    let mut other = client.worker("q", WorkerSettings::default()).unwrap();
+    for _ in 0..2 {
+        let job = other.acquire(WAIT).unwrap().unwrap();
+        other.accept(job).unwrap();
+    }
+    assert!(late.acquire(Some(Duration::ZERO)).unwrap().is_none());
+}
+
+#[test]
+fn a_worker_that_polls_once_per_lock_time_without_waiting_gets_jobs() {
+    let (_directory, node) = node();
+    let (_client, mut worker) = worker_with_an_unread_job(&node, 500);
+    let job = (0..4).find_map(|_| {
+        std::thread::sleep(Duration::from_secs(1));
+        worker.acquire(Some(Duration::ZERO)).unwrap()
+    });
+    assert_eq!(job.unwrap().offset.0, 0);
+}
+
+#[test]
+fn a_job_that_has_waited_in_its_workers_socket_still_gets_a_whole_lock_time() {
+    let (_directory, node) = node();
+    let (client, mut late) = worker_with_an_unread_job(&node, 6000);
+    std::thread::sleep(Duration::from_secs(3));
+    let _job = late.acquire(WAIT).unwrap().unwrap();
+    let mut other = client.worker("q", WorkerSettings::default()).unwrap();
+    assert!(other.acquire(Some(Duration::from_secs(4))).unwrap().is_none());
 }

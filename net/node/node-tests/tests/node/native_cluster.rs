@@ -6,6 +6,8 @@ mod failover;
 mod forwarded_workers;
 mod nodes;
 mod routing;
+mod running_job;
+mod short_locks;
 mod silence;
 mod workers;
 

@@ -55,9 +55,7 @@ pub fn on_three_advertising<F: Future<Output = ()> + 'static>(
     let script = move |backend: MemHost| async move {
         let incarnations = RefCell::default();
         let nodes = Rc::new(Nodes { backend, cluster: shared, machines, advertised, incarnations });
-        let started = (0..3).map(|node| nodes.begin(node)).collect();
-        nodes.incarnations.replace(started);
-        nodes.wait_ready().await;
+        nodes.start_all().await;
         client(nodes).await;
     };
     cluster.run(seed, script).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
@@ -111,6 +109,12 @@ impl Nodes {
     pub async fn restart(&self, node: usize) {
         let incarnation = self.begin(node);
         self.incarnations.borrow_mut()[node] = incarnation;
+        self.wait_ready().await;
+    }
+
+    /// Starts all nodes, on their old disks if they were killed.
+    pub async fn start_all(&self) {
+        self.incarnations.replace((0..3).map(|node| self.begin(node)).collect());
         self.wait_ready().await;
     }
 
