@@ -19,10 +19,12 @@ use std::time::Duration;
 const LOCK_MS_DEFAULT: u64 = 30_000;
 /// The number of renewals per lock duration.
 const RENEWALS: u32 = 3;
-/// So that the standby connection is up after half a renewal interval, when the leader counts as unresponsive.
+/// So that the standby connection is up after half a renewal interval, when it gets copies of the renewals.
 const SILENCE_TIMEOUTS_PER_LOCK: u32 = 3 * RENEWALS;
 /// After a broken connection, the leader of an ordered queue waits only 5 s for a renewal.
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// After this silence of a leader, another node forwards all acknowledgements. A slow disk causes a shorter one too.
+const PROXY_AFTER: Duration = Duration::from_secs(5);
 /// How often `queue.lock.ms` is read: the queue can be altered or recreated.
 const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -375,13 +377,20 @@ impl Acknowledger {
         (!self.held.is_empty()).then_some(self.refresh_at)
     }
 
-    /// Falls back to proxying if a leader has not responded for a renewal interval, so that another node can renew
-    /// its locks in time.
+    /// Renews the locks of late leaders through other nodes too. The direct connection stays, because it may only be
+    /// waiting for a slow accept.
     fn check_leaders(&mut self, now: Moment) {
         let interval = self.renewal_interval() / 2;
         self.check_at = now.plus(interval);
+        let late = self.unanswered().filter(|lock| self.session.is_late(lock.raft_group, interval, now));
+        let late = BTreeMap::from_iter(late.map(|lock| ((lock.raft_group, lock.offset, lock.end), *lock)));
+        for lock in late.into_values() {
+            self.prepare(lock, Verdict::Renew);
+            self.session.send_copies(&self.request, lock.raft_group, now);
+        }
+
         let raft_groups = self.unanswered().map(|lock| lock.raft_group);
-        let leader = self.session.unresponsive_leader(raft_groups, interval, now);
+        let leader = self.session.unresponsive_leader(raft_groups, PROXY_AFTER, now);
         self.session.check_unresponsive(leader, now);
     }
 

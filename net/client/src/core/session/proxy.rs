@@ -1,4 +1,5 @@
 //! The fallback to proxying: a session that cannot reach a leader lets its bootstrap node forward all requests.
+//! Before that, an engine can send copies of its urgent requests through other nodes.
 
 use super::Session;
 use super::silence::{PRIMARY, STANDBY};
@@ -6,6 +7,7 @@ use crate::core::connection::Connection;
 use crate::core::link::{BOOTSTRAP, Endpoint, Link};
 use crate::core::moment::Moment;
 use flumen_model::{Code, Error, RaftGroupId};
+use flumen_wire::Request;
 use flumen_wire::node::FEATURE_WORKERS;
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,6 +86,21 @@ impl Session {
     pub(crate) fn has_feature(&self, place: Endpoint, feature: u64) -> bool {
         let connection = self.links.get(&place).filter(|link| link.is_up()).and_then(Link::connection);
         connection.and_then(Connection::hello).is_some_and(|hello| hello.features & feature != 0)
+    }
+
+    /// Whether a partition's leader is not connected, or has not responded for `timeout`.
+    pub(crate) fn is_late(&self, raft_group: RaftGroupId, timeout: Duration, now: Moment) -> bool {
+        let link = self.routes.endpoint(raft_group).and_then(|place| self.links.get(&place));
+        let live = link.and_then(|link| link.live.as_ref()).filter(|live| live.up);
+        live.is_none_or(|live| live.waiting_since().is_some_and(|since| since.until(now) >= timeout))
+    }
+
+    /// Sends a request to the other connected nodes, which forward it to a partition's leader.
+    pub(crate) fn send_copies<R: Request>(&mut self, request: &R, raft_group: RaftGroupId, now: Moment) {
+        let leader = self.routes.endpoint(raft_group);
+        for place in [PRIMARY, STANDBY].into_iter().filter(|place| Some(*place) != leader) {
+            self.send_once(request, place, now);
+        }
     }
 
     /// The first leader of these partitions that has failed or not responded for `timeout`, while another node

@@ -73,7 +73,7 @@ impl Session {
         self.silence.probes_when_idle = true;
     }
 
-    /// Lets a node count as silent after `timeout`, if that is sooner than usual.
+    /// Opens the standby connection after a silence of `timeout`, if that is sooner than usual.
     pub(crate) fn limit_silence(&mut self, timeout: Duration) {
         self.silence.timeout = timeout.min(SILENCE_TIMEOUT);
     }
@@ -218,7 +218,7 @@ impl Session {
         let is_replaceable = !leads && !self.calls.has_unrepeatable_in_flight();
         live.has_lost_leadership
             || (is_replaceable
-                && self.standby.has_timed_out(since, self.silence.timeout, self.standby.promotions, now))
+                && self.standby.has_timed_out(since, SILENCE_TIMEOUT, self.standby.promotions, now))
     }
 
     /// Makes the standby connection the bootstrap connection.

@@ -151,7 +151,7 @@ fn a_worker_acknowledges_directly_again_once_it_gets_jobs_from_the_leader() {
         let (other, raft_group) = nodes.home((leader + 1) % 3, "t").await;
         nodes.backend.sleep(SECOND).await;
         lose_path(&nodes, leader, true);
-        nodes.backend.sleep(3 * SECOND).await;
+        nodes.backend.sleep(7 * SECOND).await;
         nodes.cluster.heal_links();
         assert!(!worker.acknowledger.talks_to(nodes.native(leader)));
         other.produce(raft_group, &["b"]).await.unwrap();

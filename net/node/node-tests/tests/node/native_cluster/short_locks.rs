@@ -5,7 +5,6 @@ use crate::native_cluster::nodes::{Nodes, on_three};
 use crate::native_cluster::running_job::{
     Worker, assert_stays_locked, next_job, queue_with_a_job, run_job, start_acquirer,
 };
-use flumen_client::core::worker::AcquiredRecord;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_io::mem::{DiskFaults, Faults, Rate};
@@ -26,10 +25,22 @@ async fn pause(nodes: &Nodes, paused: &[usize], ms: u64) {
     paused.iter().for_each(|node| nodes.thaw(node % 3));
 }
 
-fn accept(worker: &Worker, job: &AcquiredRecord) {
-    let first = job.record.offset;
+fn delay_clients(nodes: &Nodes, ms: u64) {
+    (0..3).for_each(|node| nodes.delay_clients(node, Duration::from_millis(ms)));
+}
+
+fn set_disk_lag(nodes: &Nodes, ms: u64) {
+    (0..3).for_each(|node| nodes.world(node).set_disk_lag(Duration::from_millis(ms)));
+}
+
+/// Starts to accept a second job, while a write takes about two lock times.
+async fn accept_slowly(nodes: &Nodes, leader: usize, worker: &Worker) {
+    let (producer, raft_group) = nodes.home(leader, "t").await;
+    producer.produce(raft_group, &["b"]).await.unwrap();
+    let first = next_job(nodes, &worker.acquirer).await.record.offset;
+    set_disk_lag(nodes, 450);
     let accept = Settlement { first, end: first.plus(1), verdict: Verdict::Accept };
-    worker.acknowledger.act(|engine, now| engine.acknowledge_ranges(job.raft_group, vec![accept], now));
+    worker.acknowledger.act(|engine, now| engine.acknowledge_ranges(raft_group, vec![accept], now));
 }
 
 /// Lets a fault hit a cluster whose worker runs a job. `fault` gets the job's leader.
@@ -59,7 +70,7 @@ fn a_lock_outlasts_pauses_of_the_nodes_below_a_second() {
 fn a_lock_outlasts_the_time_in_which_its_leader_has_no_lease() {
     for seed in 0..4 {
         assert_keeps_lock(seed, async |nodes, leader, _| {
-            (0..3).for_each(|node| nodes.delay_clients(node, Duration::from_millis(30)));
+            delay_clients(nodes, 30);
             for ms in (600..2000).step_by(170) {
                 pause(nodes, &[leader + 1, leader + 2], ms).await;
                 sleep(nodes, 3000).await;
@@ -72,7 +83,7 @@ fn a_lock_outlasts_the_time_in_which_its_leader_has_no_lease() {
 fn a_lock_outlasts_an_election() {
     for seed in 0..8 {
         assert_keeps_lock(seed, async |nodes, leader, _| {
-            (0..3).for_each(|node| nodes.delay_clients(node, Duration::from_millis(80)));
+            delay_clients(nodes, 80);
             nodes.kill(leader);
             // The worker's retries back off meanwhile.
             pause(nodes, &[leader + 1], 4000).await;
@@ -86,7 +97,7 @@ fn a_lock_outlasts_a_restart_of_all_nodes() {
         assert_keeps_lock(seed, async |nodes, _, _| {
             (0..3).for_each(|node| nodes.kill(node));
             sleep(nodes, 5000).await;
-            (0..3).for_each(|node| nodes.delay_clients(node, Duration::from_millis(80)));
+            delay_clients(nodes, 80);
             nodes.start_all().await;
         });
     }
@@ -96,18 +107,28 @@ fn a_lock_outlasts_a_restart_of_all_nodes() {
 fn a_worker_renews_its_lock_while_an_accept_waits_for_the_disks() {
     for seed in [0, 3] {
         assert_keeps_lock(seed, async |nodes, leader, worker| {
-            let (producer, raft_group) = nodes.home(leader, "t").await;
-            producer.produce(raft_group, &["b"]).await.unwrap();
-            let job = next_job(nodes, &worker.acquirer).await;
-            (0..3).for_each(|node| nodes.world(node).set_disk_lag(Duration::from_millis(450)));
-            (0..3).for_each(|node| nodes.delay_clients(node, Duration::from_millis(30)));
+            delay_clients(nodes, 30);
             (1..3).for_each(|distance| nodes.hide_from_clients((leader + distance) % 3));
-            accept(worker, &job);
+            accept_slowly(nodes, leader, worker).await;
             sleep(nodes, 300).await;
             nodes.reset_clients(leader);
             sleep(nodes, 2000).await;
-            (0..3).for_each(|node| nodes.world(node).set_disk_lag(Duration::ZERO));
+            set_disk_lag(nodes, 0);
             nodes.cluster.heal_links();
+        });
+    }
+}
+
+#[test]
+fn a_slow_accept_does_not_make_a_worker_leave_its_leader() {
+    for seed in 0..3 {
+        assert_keeps_lock(seed, async |nodes, leader, worker| {
+            accept_slowly(nodes, leader, worker).await;
+            for _ in 0..200 {
+                assert!(worker.acknowledger.talks_to(nodes.native(leader)));
+                sleep(nodes, 10).await;
+            }
+            set_disk_lag(nodes, 0);
         });
     }
 }
@@ -146,7 +167,7 @@ fn a_job_is_delivered_although_the_write_of_its_lock_takes_longer_than_the_lock(
         let (producer, raft_group) = nodes.home(leader, "t").await;
         let worker = run_job(&nodes, &[leader]).await;
         producer.produce(raft_group, &["b"]).await.unwrap();
-        (0..3).for_each(|node| nodes.world(node).set_disk_lag(Duration::from_millis(900)));
+        set_disk_lag(&nodes, 900);
         assert_eq!(next_job(&nodes, &start_acquirer(&nodes, &[leader], 2)).await.deliveries, 1);
         drop(worker);
     });
@@ -157,7 +178,7 @@ fn a_distant_worker_keeps_the_lock_of_its_first_job() {
     for seed in 0..6 {
         on_three(seed, move |nodes| async move {
             let leader = queue_with_a_job(&nodes, LOCK_MS).await;
-            (0..3).for_each(|node| nodes.delay_clients(node, Duration::from_millis(80)));
+            delay_clients(&nodes, 80);
             let worker = run_job(&nodes, &[leader + seed as usize]).await;
             assert_stays_locked(&nodes, &worker, &[leader]).await;
         });
