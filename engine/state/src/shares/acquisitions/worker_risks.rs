@@ -45,9 +45,13 @@ impl RecentRisks {
 
     /// Moves the `end` of a `lock` that has run since `start` to `to`, unless that is earlier.
     pub(super) fn extend(&mut self, end: &mut Mono, to: Mono, (start, lock): (Mono, Duration), now: Mono) {
-        if to > now && to >= *end && now.since(start) > TIME_FOR_JOBS_MAX.max(lock) {
+        // An end that followed the clock would never pass, because each late check gives some time back.
+        if to <= now || to < *end {
+            return;
+        }
+        if now.since(start) > TIME_FOR_JOBS_MAX.max(lock) {
             self.long_fetch = now.plus(ENDS_AFTER);
         }
-        *end = to.max(*end);
+        *end = to;
     }
 }

@@ -184,3 +184,14 @@ fn a_distant_worker_keeps_the_lock_of_its_first_job() {
         });
     }
 }
+
+#[test]
+fn a_new_leader_whose_timers_are_late_still_expires_the_lock_of_a_dead_worker() {
+    on_three(0, |nodes| async move {
+        let leader = queue_with_a_job(&nodes, LOCK_MS).await;
+        drop(run_job(&nodes, &[leader]).await);
+        nodes.kill(leader);
+        (0..3).for_each(|node| nodes.world(node).set_clock_step(Duration::from_micros(10)));
+        next_job(&nodes, &start_acquirer(&nodes, &[leader + 1], 2)).await;
+    });
+}
