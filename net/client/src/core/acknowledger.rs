@@ -23,8 +23,9 @@ const RENEWALS: u32 = 3;
 const SILENCE_TIMEOUTS_PER_LOCK: u32 = 3 * RENEWALS;
 /// After a broken connection, the leader of an ordered queue waits only 5 s for a renewal.
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(2);
-/// After this silence of a leader, another node forwards all acknowledgements. A slow disk causes a shorter one too.
-const PROXY_AFTER: Duration = Duration::from_secs(5);
+/// A leader that fails two checks this far apart gets all acknowledgements through another node. A slow disk or an
+/// election causes a shorter silence.
+const PROXY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often `queue.lock.ms` is read: the queue can be altered or recreated.
 const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -92,6 +93,7 @@ pub struct Acknowledger {
     refresh_at: Moment,
     /// When to check whether the leaders respond.
     check_at: Moment,
+    proxy_check_at: Moment,
     /// Since when the worker has got records directly from their leaders, while this session uses a proxy.
     direct_since: Option<Moment>,
 }
@@ -117,6 +119,7 @@ impl Acknowledger {
             renewed_at: Moment::default(),
             refresh_at: Moment::default(),
             check_at: Moment::default(),
+            proxy_check_at: Moment::default(),
             direct_since: None,
         })
     }
@@ -388,10 +391,12 @@ impl Acknowledger {
             self.prepare(lock, Verdict::Renew);
             self.session.send_copies(&self.request, lock.raft_group, now);
         }
-
-        let raft_groups = self.unanswered().map(|lock| lock.raft_group);
-        let leader = self.session.unresponsive_leader(raft_groups, PROXY_AFTER, now);
-        self.session.check_unresponsive(leader, now);
+        if self.proxy_check_at <= now {
+            self.proxy_check_at = now.plus(PROXY_CHECK_INTERVAL);
+            let raft_groups = self.unanswered().map(|lock| lock.raft_group);
+            let leader = self.session.unresponsive_leader(raft_groups, PROXY_CHECK_INTERVAL, now);
+            self.session.check_unresponsive(leader, now);
+        }
     }
 
     fn renew_all(&mut self, now: Moment) {
