@@ -412,7 +412,6 @@ impl WorkerEngine {
         }
         self.acquired.retain(Result::is_err);
         self.buffered_since = confirming.is_some().then_some(now);
-        self.arrived_at = now;
         if let Some(confirming) = confirming {
             self.acquired.push_front(confirming);
         }
@@ -454,6 +453,8 @@ impl WorkerEngine {
             && matches!(next.confirmation, Confirmation::Sent { call: sent, .. } if sent == call)
         {
             next.confirmation = Confirmation::Done;
+            // The application could not take the record before, and one that polls rarely would never get it.
+            self.buffered_since = None;
             // The lock may have expired in the buffer, and the job's successor may be running.
             if result.is_err() {
                 self.acquired.pop_front();
@@ -622,38 +623,4 @@ pub(crate) fn coalesce_ranges(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use bytes::BytesMut;
-    use flumen_model::batch::{BatchBuilder, Compression, assign};
-    use flumen_model::{ShardId, UnixMillis};
-    use flumen_wire::{FRAME_HEADER_BYTES, encode_acquire_reply_header};
-
-    #[test]
-    fn a_batch_that_is_too_large_to_decompress_does_not_hide_its_neighbours() {
-        let mut batches = BytesMut::new();
-        for (offset, bytes) in [(0, 1), (1, 65 << 20), (2, 1)] {
-            let mut batch =
-                BatchBuilder::new(0, Compression::Zstd).unwrap().with_uncompressed_limit(usize::MAX);
-            batch.append(UnixMillis(1), None, Some(&vec![7; bytes]), &[]).unwrap();
-            let mut batch = BytesMut::from(batch.finish());
-            assign(&mut batch, Offset(offset), 1);
-            batches.extend_from_slice(&batch);
-        }
-        let mut reply = BytesMut::new();
-        let acquired = vec![LentRecords { first: Offset(0), end: Offset(3), deliveries: 1 }];
-        encode_acquire_reply_header(1, RaftGroupId(9), &acquired, batches.len(), &mut reply);
-        reply.extend_from_slice(&batches);
-
-        let mut worker = WorkerEngine::new(Settings::default(), "q", 1, WorkerSettings::default()).unwrap();
-        let error = worker
-            .unpack(
-                &reply.freeze().slice(FRAME_HEADER_BYTES..),
-                Endpoint::bootstrap(ShardId(0)),
-                Moment::default(),
-            )
-            .unwrap_err();
-        assert_eq!(error.code, Code::BatchTooLarge);
-        assert_eq!(worker.buffered(), [(RaftGroupId(9), Offset(0)), (RaftGroupId(9), Offset(2))]);
-    }
-}
+mod tests;

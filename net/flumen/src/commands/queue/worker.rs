@@ -49,12 +49,11 @@ pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) ->
 
     let format = if output == OutputFormat::Json { &Format::Json } else { &args.format };
     // The renewals need their own thread, because a note blocks while the commands keep the standard error full.
-    let mut runtime =
+    let mut builder =
         if args.exec.is_some() { Builder::new_multi_thread() } else { Builder::new_current_thread() };
-    let runtime =
-        runtime.worker_threads(1).enable_all().build().map_err(|error| {
-            Error::new(Code::LimitReached, format!("failed to start the client: {error}"))
-        })?;
+    let runtime = builder.worker_threads(1).enable_all().build();
+    let runtime = runtime
+        .map_err(|error| Error::new(Code::LimitReached, format!("failed to start the client: {error}")))?;
     let client = Client::with_bootstrap_servers(servers.clone(), settings()).with_security(security());
     let is_ordered = topic.settings.iter().any(|(key, value)| key == "queue.order" && value == "key");
     runtime.block_on(work(args, &client, format, &stop, RunningJobs::new(is_ordered)))
