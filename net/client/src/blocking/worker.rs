@@ -54,8 +54,7 @@ impl Worker {
             .map(Worker)
     }
 
-    /// The next record, or `None` after `wait`; without a `wait` it blocks indefinitely. See
-    /// [`nonblocking::Worker::acquire`] for a late call in an ordered queue.
+    /// The next record, or `None` after `wait`; without a `wait` it blocks indefinitely.
     pub fn acquire(&mut self, wait: Option<Duration>) -> Result<Option<Job>> {
         let acquired = self.0.acquire(wait.unwrap_or(Duration::MAX))?;
         Ok(acquired.map(|(record, delivery_count)| Job { record: record.clone(), delivery_count }))

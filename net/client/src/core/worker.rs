@@ -30,6 +30,8 @@ const BUFFER_TIMEOUT: Duration = Duration::from_millis(500);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// A record starts with a renewal once it has waited for this fraction of its maximum age.
 const LATE_FRACTION: u32 = 20;
+/// A call that waits this long can return a record and acquire another.
+const REACQUIRE_TIME: Duration = Duration::from_millis(100);
 /// The interval of metadata refreshes, and the longest wait of a request. Both delay the use of an added
 /// partition.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -149,8 +151,10 @@ pub struct WorkerEngine {
     /// The earliest time at which a record in `acquired` may have reached the socket.
     arrived_at: Moment,
     age_max: Option<Duration>,
-    /// Records were returned for their age since [`WorkerEngine::take_aged_out`].
-    has_aged_out: bool,
+    /// The latest response may have waited in the socket for `age_max`.
+    was_read_late: bool,
+    /// The application would get no record that is younger than `age_max`.
+    is_always_late: bool,
     refresh_at: Moment,
     /// No request is sent before this time.
     retry_at: Moment,
@@ -180,7 +184,8 @@ impl WorkerEngine {
             buffer_timeout: BUFFER_TIMEOUT,
             arrived_at: Moment::default(),
             age_max: None,
-            has_aged_out: false,
+            was_read_late: false,
+            is_always_late: false,
             refresh_at: Moment::default().plus(REFRESH_INTERVAL),
             retry_at: Moment::default(),
             presence: Presence::NeverSeen,
@@ -201,9 +206,10 @@ impl WorkerEngine {
         self.age_max = age_max;
     }
 
-    /// Whether [`WorkerEngine::limit_age`] has applied since the last call.
-    pub(crate) fn take_aged_out(&mut self) -> bool {
-        std::mem::take(&mut self.has_aged_out)
+    /// Notes the end of a call. An application that polls rarely and does not wait reads every response late, so the age
+    /// limit would starve it.
+    pub(crate) fn note_poll(&mut self, wait: Duration) {
+        self.is_always_late = self.was_read_late && wait < REACQUIRE_TIME;
     }
 
     /// Notes that the sockets were not read for this long.
@@ -395,11 +401,11 @@ impl WorkerEngine {
             self.buffered_since = None;
             return;
         }
-        let is_aged = self.age_max.is_some_and(|age_max| self.arrived_at.until(now) >= age_max);
+        let is_aged =
+            !self.is_always_late && self.age_max.is_some_and(|age_max| self.arrived_at.until(now) >= age_max);
         if now < self.buffered_since.get_or_insert(now).plus(self.buffer_timeout) && !is_aged {
             return;
         }
-        self.has_aged_out |= is_aged;
         // An application that waits for a confirmation is not busy, and still wants a record.
         self.is_wanted &= !self.acquired.front().is_some_and(is_ready);
         let confirming = self.acquired.pop_front_if(|first| {
@@ -465,6 +471,7 @@ impl WorkerEngine {
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
         let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
         let InFlight { place, unread_for, .. } = self.in_flight.swap_remove(index);
+        self.was_read_late = self.age_max.is_some_and(|age_max| unread_for >= age_max);
         let buffered = self.acquired.len();
         let result = result.and_then(|body| self.unpack(&body, place, now));
         if self.acquired.len() > buffered {

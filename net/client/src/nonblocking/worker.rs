@@ -13,10 +13,6 @@ use flumen_wire::Verdict;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
-/// How long a call waits after it has returned jobs that were too old. A worker that polls rarely and does not wait
-/// would otherwise read every response too late.
-const REACQUIRE_WAIT: Duration = Duration::from_millis(500);
-
 /// The outcome of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -85,18 +81,13 @@ impl Worker {
     }
 
     /// The next record and a lower bound on its delivery count, or `None` after `wait`.
-    ///
-    /// A job of an ordered queue is acquired anew if its lock may have expired since the last call. That can take half
-    /// a second, even with a shorter `wait`.
     pub fn acquire(&mut self, wait: Duration) -> Result<Option<(&Record, u8)>> {
         self.has_started = true;
         if let Some(record) = self.borrowed.take() {
             self.reactor.engines.acquirer.spare_headers.recycle(record);
         }
-        let mut acquired = self.reactor.poll(wait, WorkerEngines::start_next);
-        if self.reactor.engines.acquirer.take_aged_out() && acquired.is_none() && wait < REACQUIRE_WAIT {
-            acquired = self.reactor.poll(REACQUIRE_WAIT, WorkerEngines::start_next);
-        }
+        let acquired = self.reactor.poll(wait, WorkerEngines::start_next);
+        self.reactor.engines.acquirer.note_poll(wait);
         Ok(acquired
             .transpose()?
             .map(|acquired| (&*self.borrowed.insert(acquired.record), acquired.deliveries)))

@@ -126,7 +126,7 @@ fn a_worker_does_not_start_a_job_whose_lock_has_expired_in_its_socket() {
 fn a_worker_that_polls_once_per_lock_time_without_waiting_gets_jobs() {
     let (_directory, node) = node();
     let (_client, mut worker) = worker_with_an_unread_job(&node, 500);
-    let job = (0..4).find_map(|_| {
+    let job = (0..6).find_map(|_| {
         std::thread::sleep(Duration::from_secs(1));
         worker.acquire(Some(Duration::ZERO)).unwrap()
     });
