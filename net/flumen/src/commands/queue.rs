@@ -2,6 +2,7 @@
 
 mod job_input;
 mod jobs;
+mod notes;
 mod redrive;
 mod running_jobs;
 mod shell;

@@ -285,19 +285,23 @@ fn a_worker_says_that_it_has_lost_a_lock_while_the_command_still_runs() {
 }
 
 #[test]
-fn a_worker_renews_its_locks_while_nothing_reads_its_notes() {
+fn a_worker_continues_while_nothing_reads_its_notes() {
     let (_directory, node) = queue_with("17:long\n");
     node.ok(&words("topic alter q --set queue.lock.ms=1500"));
     let files = tempfile::tempdir().unwrap();
-    // The failing job fills the pipe, and the worker then blocks in its note about that job.
-    let command =
-        "[ $(cat) = long ] && touch started && exec sleep 600; timeout 0.5 yes >&2; touch failed; exit 1";
+    // The failing job fills the pipe, so the note about it cannot be written.
+    let command = "case $(cat) in long) touch started; until [ -e go ]; do sleep 0.05; done;; \
+        *) timeout 0.5 yes >&2; touch failed; exit 1;; esac";
     let mut worker = node.command(&words("queue consume q --parallel 2 --exec"));
     worker.arg(command).current_dir(files.path()).stderr(Stdio::piped());
-    let _worker = ChildGuard(worker.spawn().unwrap());
+    let mut worker = ChildGuard(worker.spawn().unwrap());
     until("the job has started", || files.path().join("started").exists());
     node.produce(&words("q -K :"), "18:failing\n");
     until("the other job has failed", || files.path().join("failed").exists());
     std::thread::sleep(Duration::from_secs(3));
     assert!(states(&node, "").contains("0:running"));
+    std::fs::write(files.path().join("go"), "").unwrap();
+    until("the job is accepted", || !states(&node, "").contains("0:running"));
+    send_signal(worker.0.id(), "TERM");
+    until("the worker has exited", || worker.0.try_wait().unwrap().is_some());
 }

@@ -1,7 +1,7 @@
 //! The jobs whose commands a worker is running. After it has lost a lock in an ordered queue, the leader may
 //! send it that job again, or the next one with its key.
 
-use flumen_cli::print;
+use super::notes::note;
 use flumen_client::{Job, Record};
 
 /// The number of a run of the command.
@@ -19,7 +19,7 @@ struct Run {
 impl Run {
     fn report_lost_lock(&mut self) {
         if !std::mem::replace(&mut self.has_reported_lost_lock, true) {
-            print::note(&format!(
+            note(format!(
                 "note: the lock of {}/{} {} was lost while its command ran, so another worker may run it too",
                 self.job.topic, self.job.partition, self.job.offset
             ));

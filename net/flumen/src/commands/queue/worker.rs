@@ -1,6 +1,7 @@
 //! `flumen queue consume`: a command-line worker. It accepts a record once the record has been printed, or
 //! once the `--exec` command has succeeded.
 
+use super::notes::{self, note};
 use super::running_jobs::{RunId, RunningJobs};
 use super::shell;
 use crate::command_watchdog::Watchdog;
@@ -10,7 +11,7 @@ use flumen_cli::args::queue::WorkerArgs;
 use flumen_cli::commands::credentials::security;
 use flumen_cli::exit::Exit;
 use flumen_cli::format::{Destination, Format};
-use flumen_cli::print::{self, OutputFormat};
+use flumen_cli::print::OutputFormat;
 use flumen_client::{Client, Job, Servers, Worker, WorkerSettings};
 use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, Result};
@@ -20,7 +21,6 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, timeout};
 
@@ -48,15 +48,14 @@ pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) ->
     }
 
     let format = if output == OutputFormat::Json { &Format::Json } else { &args.format };
-    // The renewals need their own thread, because a note blocks while the commands keep the standard error full.
-    let mut builder =
-        if args.exec.is_some() { Builder::new_multi_thread() } else { Builder::new_current_thread() };
-    let runtime = builder.worker_threads(1).enable_all().build();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| Error::new(Code::LimitReached, format!("failed to start the client: {error}")))?;
     let client = Client::with_bootstrap_servers(servers.clone(), settings()).with_security(security());
     let is_ordered = topic.settings.iter().any(|(key, value)| key == "queue.order" && value == "key");
-    runtime.block_on(work(args, &client, format, &stop, RunningJobs::new(is_ordered)))
+    let result = runtime.block_on(work(args, &client, format, &stop, RunningJobs::new(is_ordered)));
+    notes::flush(&stop);
+    result
 }
 
 async fn work(
@@ -102,7 +101,7 @@ impl Intake<'_> {
                     return Ok(Some(job));
                 }
                 // Later records can still be delivered.
-                Ok(Err(error)) if error.code == Code::BatchTooLarge => print::note(&format!("note: {error}")),
+                Ok(Err(error)) if error.code == Code::BatchTooLarge => note(format!("note: {error}")),
                 Ok(Err(error)) => return Err(error),
                 Err(_) if !is_busy && self.is_idle() => break,
                 Err(_) => {}
@@ -188,6 +187,7 @@ async fn run_all(
         let input = input_of(jobs.job(run), format);
         let command = command.to_owned();
         let watchdog = watchdog.clone();
+        // On another thread, so that the runtime keeps renewing the record's lock.
         commands.spawn_blocking(move || (run, shell::run(&command, &input, &watchdog)));
     }
 }
@@ -229,9 +229,7 @@ fn verdict_of(job: &Job, status: ExitStatus) -> Verdict {
         _ => {
             let record = format!("{}/{} {}", job.topic, job.partition, job.offset);
             let deliveries = job.delivery_count();
-            print::note(&format!(
-                "note: {record} will be redelivered; attempt {deliveries} failed with {status}"
-            ));
+            note(format!("note: {record} will be redelivered; attempt {deliveries} failed with {status}"));
             Verdict::Release(None)
         }
     }
@@ -242,7 +240,7 @@ fn verdict_of(job: &Job, status: ExitStatus) -> Verdict {
 fn ignore_lost_lock(result: Result<()>) -> Result<()> {
     match result {
         Err(error) if matches!(error.code, Code::NotAcquired | Code::UnknownTopic) => {
-            print::note(&format!("note: {error}"));
+            note(format!("note: {error}"));
             Ok(())
         }
         result => result,
