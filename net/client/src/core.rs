@@ -15,6 +15,7 @@ mod login;
 pub mod moment;
 pub mod outgoing;
 pub mod producer;
+pub(crate) mod queue_lock;
 mod receive;
 mod refusals;
 mod routes;

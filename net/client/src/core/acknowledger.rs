@@ -3,6 +3,7 @@
 use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
+use crate::core::queue_lock::QueueLock;
 use crate::core::session::{Engine, Notice, Session};
 use crate::core::worker::{AcquiredRecord, Source};
 use crate::settings::Settings;
@@ -15,25 +16,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The default of `queue.lock.ms`.
-const LOCK_MS_DEFAULT: u64 = 30_000;
-/// The number of renewals per lock duration.
-const RENEWALS: u32 = 3;
-/// So that the standby connection is up after half a renewal interval, when it gets copies of the renewals.
-const SILENCE_TIMEOUTS_PER_LOCK: u32 = 3 * RENEWALS;
-/// After a broken connection, the leader of an ordered queue waits only 5 s for a renewal.
-const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// A leader that fails two checks this far apart gets all acknowledgements through another node. A slow disk or an
 /// election causes a shorter silence.
 const PROXY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often `queue.lock.ms` is read: the queue can be altered or recreated.
 const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The `queue.lock.ms` among a topic's settings.
-fn lock_ms_of(settings: &[(String, String)]) -> Option<u64> {
-    let lock = settings.iter().find(|(key, _)| key == "queue.lock.ms");
-    lock.map_or(Some(LOCK_MS_DEFAULT), |(_, value)| value.parse().ok())
-}
+/// In an ordered queue it is also read this soon after the start of a job, whose lock may be shorter than the last one.
+const LOCK_REFRESH_AFTER_START: Duration = Duration::from_millis(200);
 
 /// Consecutive records that the worker has acquired. Only a renewal has more than one.
 #[derive(Clone, Copy, Debug)]
@@ -86,8 +75,7 @@ pub struct Acknowledger {
     /// The acknowledgements without a result, not counting renewals.
     pending: usize,
     first_error: Option<Error>,
-    lock_ms: u64,
-    is_ordered: bool,
+    queue_lock: QueueLock,
     has_requested_lock: bool,
     renewed_at: Moment,
     refresh_at: Moment,
@@ -113,8 +101,7 @@ impl Acknowledger {
             awaited: BTreeSet::new(),
             responses: VecDeque::new(),
             first_error: None,
-            lock_ms: LOCK_MS_DEFAULT,
-            is_ordered: false,
+            queue_lock: QueueLock::default(),
             has_requested_lock: false,
             renewed_at: Moment::default(),
             refresh_at: Moment::default(),
@@ -151,6 +138,9 @@ impl Acknowledger {
         }
         if self.held.is_empty() {
             self.renewed_at = now;
+        }
+        if self.queue_lock.is_ordered() {
+            self.refresh_at = self.refresh_at.min(now.plus(LOCK_REFRESH_AFTER_START));
         }
         // The first renewal must not wait for a handshake.
         if let Some(leader) = self.session.routes().endpoint(*raft_group) {
@@ -338,7 +328,7 @@ impl Acknowledger {
             Notice::CallCompleted { call, result } => match self.calls.remove(&call) {
                 Some((lock, verdict)) => self.complete(lock, verdict, result.err(), now),
                 None if self.awaited.remove(&call) => self.responses.push_back((call, result)),
-                None => self.apply_settings(result),
+                None => self.apply_settings(result, now),
             },
             _ => {}
         }
@@ -351,25 +341,20 @@ impl Acknowledger {
         self.session.call(request, Route::Shard(ShardId(0)), OnLoss::Retry, now);
     }
 
-    fn apply_settings(&mut self, metadata: Result<Bytes>) {
+    fn apply_settings(&mut self, metadata: Result<Bytes>, now: Moment) {
         let reply = metadata.and_then(|body| decode_reply::<MetadataRequest>(&body)).ok();
         let Some(queue) = reply.as_ref().and_then(|reply| reply.topics.first()) else { return };
-        self.is_ordered = queue.settings.iter().any(|(key, value)| key == "queue.order" && value == "key");
-        self.lock_ms = lock_ms_of(&queue.settings).unwrap_or(self.lock_ms);
-        self.session.limit_silence(Duration::from_millis(self.lock_ms) / SILENCE_TIMEOUTS_PER_LOCK);
+        self.forget_dropped();
+        self.queue_lock.update(&queue.settings, self.held.front().map(|(lock, _)| lock.acquired_at), now);
+        self.session.limit_silence(self.queue_lock.silence_timeout());
     }
 
-    /// The age from which a job of an ordered queue must not start, because a renewal may come too late.
-    pub(crate) fn job_age_max(&self) -> Option<Duration> {
-        self.is_ordered.then(|| Duration::from_millis(self.lock_ms) / RENEWALS * (RENEWALS - 1))
-    }
-
-    pub(crate) fn renewal_interval(&self) -> Duration {
-        (Duration::from_millis(self.lock_ms) / RENEWALS).min(RENEWAL_INTERVAL_MAX)
+    pub(crate) fn queue_lock(&self) -> &QueueLock {
+        &self.queue_lock
     }
 
     fn renew_at(&self) -> Option<Moment> {
-        (!self.held.is_empty()).then(|| self.renewed_at.plus(self.renewal_interval()))
+        (!self.held.is_empty()).then(|| self.renewed_at.plus(self.queue_lock.renewal_interval()))
     }
 
     fn check_at(&self) -> Option<Moment> {
@@ -383,7 +368,7 @@ impl Acknowledger {
     /// Renews the locks of late leaders through other nodes too. The direct connection stays, because it may only be
     /// waiting for a slow accept.
     fn check_leaders(&mut self, now: Moment) {
-        let interval = self.renewal_interval() / 2;
+        let interval = self.queue_lock.renewal_interval() / 2;
         self.check_at = now.plus(interval);
         let late = self.unanswered().filter(|lock| self.session.is_late(lock.raft_group, interval, now));
         let late = BTreeMap::from_iter(late.map(|lock| ((lock.raft_group, lock.offset, lock.end), *lock)));

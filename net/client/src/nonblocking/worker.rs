@@ -51,8 +51,8 @@ impl Engines for WorkerEngines {
     }
 
     fn before_step(&mut self) {
-        self.acquirer.limit_buffering(self.acknowledger.renewal_interval());
-        self.acquirer.limit_age(self.acknowledger.job_age_max());
+        self.acquirer.limit_buffering(self.acknowledger.queue_lock().renewal_interval());
+        self.acquirer.limit_age(self.acknowledger.queue_lock().job_age_max());
     }
 
     fn note_pause(&mut self, pause: Duration) {
@@ -149,7 +149,8 @@ impl Worker {
             Duration::ZERO
         } else {
             // A response that ends a longer pause would count as too old.
-            let pause_max = acknowledger.job_age_max().map_or(Duration::MAX, |age_max| age_max / 2);
+            let pause_max =
+                acknowledger.queue_lock().job_age_max().map_or(Duration::MAX, |age_max| age_max / 2);
             self.reactor.timeout().min(pause_max)
         }
     }

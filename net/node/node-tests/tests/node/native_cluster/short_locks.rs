@@ -8,7 +8,7 @@ use crate::native_cluster::running_job::{
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_io::mem::{DiskFaults, Faults, Rate};
-use flumen_wire::{CreateTopicRequest, MetadataRequest, Settlement, Verdict};
+use flumen_wire::{AlterTopicRequest, CreateTopicRequest, MetadataRequest, Settlement, Verdict};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -193,5 +193,30 @@ fn a_new_leader_whose_timers_are_late_still_expires_the_lock_of_a_dead_worker() 
         nodes.kill(leader);
         (0..3).for_each(|node| nodes.world(node).set_clock_step(Duration::from_micros(10)));
         next_job(&nodes, &start_acquirer(&nodes, &[leader + 1], 2)).await;
+    });
+}
+
+async fn set_lock(nodes: &Nodes, lock_ms: u32) {
+    let settings = vec![("queue.lock.ms".to_owned(), lock_ms.to_string())];
+    let alter = AlterTopicRequest { name: "t".into(), settings };
+    call_with_retry(nodes, &*nodes.connect(0, 0).await, &alter).await.unwrap();
+}
+
+#[test]
+fn a_running_job_keeps_its_short_lock_after_the_setting_is_raised() {
+    assert_keeps_lock(0, async |nodes, _, _| set_lock(nodes, 20_000).await);
+}
+
+#[test]
+fn a_busy_worker_keeps_the_lock_of_a_job_that_starts_just_after_the_setting_is_lowered() {
+    on_three(0, |nodes| async move {
+        let leader = queue_with_a_job(&nodes, 60_000).await;
+        let mut worker = run_job(&nodes, &[leader]).await;
+        sleep(&nodes, 300).await;
+        set_lock(&nodes, LOCK_MS).await;
+        let (producer, raft_group) = nodes.home(leader, "t").await;
+        producer.produce(raft_group, &["b"]).await.unwrap();
+        worker.run_next(&nodes).await;
+        assert_stays_locked(&nodes, &worker, &[leader]).await;
     });
 }

@@ -1,0 +1,67 @@
+//! What a worker knows of its queue's lock, and the timeouts that follow from it.
+
+use crate::core::moment::Moment;
+use std::time::Duration;
+
+/// The default of `queue.lock.ms`.
+const LOCK_DEFAULT: Duration = Duration::from_secs(30);
+/// The number of renewals per lock duration.
+const RENEWALS: u32 = 3;
+/// So that the standby connection is up after half a renewal interval, when it gets copies of the renewals.
+const SILENCE_TIMEOUTS_PER_LOCK: u32 = 3 * RENEWALS;
+/// After a broken connection, the leader of an ordered queue waits only 5 s for a renewal.
+const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// For this long after a change of the setting, the application can still get records that have the earlier lock.
+const CHANGE_SETTLES_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct QueueLock {
+    /// The shortest lock that a held record may have.
+    duration: Duration,
+    is_ordered: bool,
+    /// The records from this time on have a longer lock than `duration`.
+    raised_from: Option<Moment>,
+}
+
+impl Default for QueueLock {
+    fn default() -> QueueLock {
+        QueueLock { duration: LOCK_DEFAULT, is_ordered: false, raised_from: None }
+    }
+}
+
+impl QueueLock {
+    /// Applies the queue's settings. A record keeps the lock that it was acquired with, so a longer one applies only
+    /// once the oldest held record has it.
+    pub(crate) fn update(&mut self, settings: &[(String, String)], oldest_held: Option<Moment>, now: Moment) {
+        let value_of = |name: &str| settings.iter().find(|(key, _)| key == name).map(|(_, value)| value);
+        self.is_ordered = value_of("queue.order").is_some_and(|order| order == "key");
+        let lock =
+            value_of("queue.lock.ms").map(|ms| ms.parse().map_or(self.duration, Duration::from_millis));
+        let lock = lock.unwrap_or(LOCK_DEFAULT);
+        if lock > self.duration && self.renewal_interval() < RENEWAL_INTERVAL_MAX {
+            let raised_from = *self.raised_from.get_or_insert(now.plus(CHANGE_SETTLES_WITHIN));
+            if oldest_held.unwrap_or(now) < raised_from {
+                return;
+            }
+        }
+        self.duration = lock;
+        self.raised_from = None;
+    }
+
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.is_ordered
+    }
+
+    pub(crate) fn renewal_interval(&self) -> Duration {
+        (self.duration / RENEWALS).min(RENEWAL_INTERVAL_MAX)
+    }
+
+    pub(crate) fn silence_timeout(&self) -> Duration {
+        self.duration / SILENCE_TIMEOUTS_PER_LOCK
+    }
+
+    /// The age from which a job of an ordered queue must not start, because a renewal may come too late.
+    pub(crate) fn job_age_max(&self) -> Option<Duration> {
+        self.is_ordered.then(|| self.duration / RENEWALS * (RENEWALS - 1))
+    }
+}
