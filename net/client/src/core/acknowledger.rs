@@ -19,6 +19,8 @@ use std::time::Duration;
 /// A leader that fails two checks this far apart gets all acknowledgements through another node. A slow disk or an
 /// election causes a shorter silence.
 const PROXY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// A lock outlasts an election, and the responses to copies of its renewals are not read.
+const OVERDUE_AFTER: Duration = Duration::from_secs(10);
 /// How often `queue.lock.ms` is read: the queue can be altered or recreated.
 const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// In an ordered queue it is also read this soon after the start of a job, whose lock may be shorter than the last one.
@@ -39,13 +41,15 @@ struct Lock {
 pub(crate) struct LockToken {
     /// The refusal of an older renewal says nothing about this delivery of the record.
     was_renewed: AtomicBool,
-    is_lost: AtomicBool,
+    is_refused: AtomicBool,
+    /// No renewal has succeeded for longer than the lock lasts.
+    is_overdue: AtomicBool,
 }
 
 impl LockToken {
-    /// Whether the leader has refused a renewal.
+    /// Whether the leader has refused a renewal, or cannot be reached.
     pub(crate) fn is_lost(&self) -> bool {
-        self.is_lost.load(Ordering::Relaxed)
+        self.is_refused.load(Ordering::Relaxed) || self.is_overdue.load(Ordering::Relaxed)
     }
 }
 
@@ -78,6 +82,8 @@ pub struct Acknowledger {
     queue_lock: QueueLock,
     has_requested_lock: bool,
     renewed_at: Moment,
+    /// When each partition has last confirmed a renewal.
+    confirmed_at: BTreeMap<RaftGroupId, Moment>,
     refresh_at: Moment,
     /// When to check whether the leaders respond.
     check_at: Moment,
@@ -104,6 +110,7 @@ impl Acknowledger {
             queue_lock: QueueLock::default(),
             has_requested_lock: false,
             renewed_at: Moment::default(),
+            confirmed_at: BTreeMap::new(),
             refresh_at: Moment::default(),
             check_at: Moment::default(),
             proxy_check_at: Moment::default(),
@@ -287,7 +294,7 @@ impl Acknowledger {
                 && let Some(token) = token.as_ref().and_then(Weak::upgrade)
                 && token.was_renewed.load(Ordering::Relaxed)
             {
-                token.is_lost.store(true, Ordering::Relaxed);
+                token.is_refused.store(true, Ordering::Relaxed);
             }
         }
     }
@@ -295,8 +302,10 @@ impl Acknowledger {
     fn complete(&mut self, lock: Lock, verdict: Verdict, error: Option<Error>, now: Moment) {
         let Lock { partition, offset, .. } = lock;
         if verdict == Verdict::Renew {
-            if error.is_some_and(|error| error.code == Code::NotAcquired) {
-                self.note_refused_renewal(lock, now);
+            match error.map(|error| error.code) {
+                None => _ = self.confirmed_at.insert(lock.raft_group, now),
+                Some(Code::NotAcquired) => self.note_refused_renewal(lock, now),
+                Some(_) => {}
             }
             return;
         }
@@ -384,12 +393,22 @@ impl Acknowledger {
         }
     }
 
+    fn update_tokens(&self, now: Moment) {
+        // A session whose login was refused sends no renewal.
+        let grace = if self.session.is_suspended() { Duration::ZERO } else { OVERDUE_AFTER };
+        for (lock, token) in &self.held {
+            let Some(token) = token.as_ref().and_then(Weak::upgrade) else { continue };
+            let confirmed_at = self.confirmed_at.get(&lock.raft_group).copied().unwrap_or_default();
+            let unconfirmed_for = confirmed_at.max(lock.acquired_at).until(now);
+            token.is_overdue.store(unconfirmed_for > self.queue_lock.duration() + grace, Ordering::Relaxed);
+            token.was_renewed.store(true, Ordering::Relaxed);
+        }
+    }
+
     fn renew_all(&mut self, now: Moment) {
         self.renewed_at = now;
         self.forget_dropped();
-        for token in self.held.iter().filter_map(|(_, token)| token.as_ref()?.upgrade()) {
-            token.was_renewed.store(true, Ordering::Relaxed);
-        }
+        self.update_tokens(now);
         let mut index = 0;
         while let Some(&(mut run, _)) = self.held.get(index) {
             index += 1;

@@ -48,6 +48,10 @@ impl QueueLock {
         self.raised_from = None;
     }
 
+    pub(crate) fn duration(&self) -> Duration {
+        self.duration
+    }
+
     pub(crate) fn is_ordered(&self) -> bool {
         self.is_ordered
     }

@@ -93,8 +93,9 @@ impl Job {
         self.deliveries
     }
 
-    /// Whether the leader has refused to renew the lock. Another worker may then run this job, or in an
-    /// ordered queue the next one with its key, so a long job should check this and stop.
+    /// Whether the leader has refused to renew the lock, or has confirmed no renewal for ten seconds more than the
+    /// lock time. Another worker may then run this job, or in an ordered queue the next one with its key, so a long
+    /// job should check this and stop.
     pub fn has_lost_lock(&self) -> bool {
         self.token.as_ref().is_some_and(|token| token.is_lost())
     }

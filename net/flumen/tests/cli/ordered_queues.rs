@@ -266,22 +266,26 @@ fn jobs_whose_commands_have_failed_still_run_in_parallel() {
     assert_eq!(states(&node, "--state ready,waiting,running"), "");
 }
 
+/// Also returns whether the worker has reported the loss of the job's lock.
+fn worker_with_an_endless_job(node: &Node, files: &Path) -> (ChildGuard, impl Fn() -> bool + use<>) {
+    let notes = files.join("notes");
+    let mut worker = node.command(&["queue", "consume", "q", "--exec", "touch started; sleep 600"]);
+    worker.current_dir(files).stderr(std::fs::File::create(&notes).unwrap());
+    let worker = ChildGuard(worker.spawn().unwrap());
+    until("the job has started", || files.join("started").exists());
+    (worker, move || std::fs::read_to_string(&notes).unwrap().contains("lock of q/0 0 was lost"))
+}
+
 #[test]
 fn a_worker_says_that_it_has_lost_a_lock_while_the_command_still_runs() {
     let (_directory, node) = queue_with("17:new\n");
     node.ok(&words("topic alter q --set queue.lock.ms=1000"));
     let files = tempfile::tempdir().unwrap();
-    let notes = files.path().join("notes");
-    let mut worker = node.command(&["queue", "consume", "q", "--exec", "touch started; sleep 600"]);
-    worker.current_dir(files.path()).stderr(std::fs::File::create(&notes).unwrap());
-    let worker = ChildGuard(worker.spawn().unwrap());
-    until("the job has started", || files.path().join("started").exists());
+    let (worker, has_said_so) = worker_with_an_endless_job(&node, files.path());
     send_signal(worker.0.id(), "STOP");
     until("its lock has expired", || !states(&node, "").contains("running"));
     send_signal(worker.0.id(), "CONT");
-    until("the worker says so", || {
-        std::fs::read_to_string(&notes).unwrap().contains("lock of q/0 0 was lost")
-    });
+    until("the worker says so", has_said_so);
 }
 
 #[test]
@@ -304,4 +308,14 @@ fn a_worker_continues_while_nothing_reads_its_notes() {
     until("the job is accepted", || !states(&node, "").contains("0:running"));
     send_signal(worker.0.id(), "TERM");
     until("the worker has exited", || worker.0.try_wait().unwrap().is_some());
+}
+
+#[test]
+fn a_worker_that_reaches_no_node_says_that_it_has_lost_its_lock() {
+    let (_directory, node) = queue_with("17:new\n");
+    node.ok(&words("topic alter q --set queue.lock.ms=1000"));
+    let files = tempfile::tempdir().unwrap();
+    let (_worker, has_said_so) = worker_with_an_endless_job(&node, files.path());
+    node.terminate();
+    until("the worker says so", has_said_so);
 }
