@@ -39,9 +39,18 @@ pub(super) fn run(command: &str, input: &[u8], watchdog: &Watchdog) -> Result<Ex
     Ok(status)
 }
 
-/// Checks a command that is a single pipeline before any job is acquired. A pipeline has the exit code of its
-/// last program, so a typo in an earlier one would accept every job.
+/// Checks a command's syntax before any job is acquired, and the programs of a single pipeline. A pipeline has the
+/// exit code of its last program, so a typo in an earlier one would accept every job.
 pub(super) fn check_before_run(command: &str) -> Result<()> {
+    if command.trim().is_empty() {
+        return Err(cannot_run(command, "the command is empty, and would accept every job"));
+    }
+    // If the shell does not start, the first job reports that.
+    if let Ok(parsed) = Command::new("sh").args(["-n", "-c", command]).output()
+        && !parsed.status.success()
+    {
+        return Err(cannot_run(command, String::from_utf8_lossy(&parsed.stderr).trim()));
+    }
     let (steps, is_complete) = parse(command);
     let programs = steps.iter().skip_while(|step| step.is_setup());
     if is_complete && programs.skip(1).all(|step| step.is_piped) { check(command, &steps) } else { Ok(()) }
@@ -281,5 +290,13 @@ mod tests {
         ] {
             assert_eq!(check_before_run(command).is_err(), is_refused, "{command}");
         }
+    }
+
+    #[test]
+    fn a_command_that_is_empty_or_has_a_syntax_error_is_refused_before_it_runs() {
+        for command in ["", " \n", "if", "cat; echo 'open", "cat |"] {
+            assert!(check_before_run(command).is_err(), "{command}");
+        }
+        assert_eq!(check_before_run(":"), Ok(()));
     }
 }
