@@ -1,5 +1,7 @@
 //! The engine that acknowledges a queue worker's records, and renews their locks until then.
 
+mod renewals;
+
 use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
@@ -11,16 +13,12 @@ use bytes::Bytes;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
 use flumen_wire::node::DescribeDeliveryRequest;
 use flumen_wire::{MetadataRequest, SettleRequest, Settlement, Verdict, decode_reply};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// A leader that fails two checks this far apart gets all acknowledgements through another node. A slow disk or an
-/// election causes a shorter silence.
-const PROXY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// A lock outlasts an election, and the responses to copies of its renewals are not read.
-const OVERDUE_AFTER: Duration = Duration::from_secs(10);
 /// How often `queue.lock.ms` is read: the queue can be altered or recreated.
 const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// In an ordered queue it is also read this soon after the start of a job, whose lock may be shorter than the last one.
@@ -70,10 +68,10 @@ pub struct Acknowledger {
     request: SettleRequest,
     /// A record with a token is held for as long as that exists.
     held: VecDeque<(Lock, Option<Weak<LockToken>>)>,
-    /// The calls whose caller waits for the response, and those responses.
-    awaited: BTreeSet<CallId>,
+    /// The calls whose caller waits for the response, with the span of the offsets that each acknowledges.
+    awaited: BTreeMap<CallId, Option<(RaftGroupId, Range<Offset>)>>,
     responses: VecDeque<(CallId, Result<Bytes>)>,
-    /// First attempts, by endpoint and correlation id. One that fails becomes a call.
+    /// First attempts, by endpoint and correlation id, with one entry for each range. One that fails becomes a call.
     sent: VecDeque<((Endpoint, u32), Lock, Verdict)>,
     calls: BTreeMap<CallId, (Lock, Verdict)>,
     /// The acknowledgements without a result, not counting renewals.
@@ -104,7 +102,7 @@ impl Acknowledger {
             sent: VecDeque::new(),
             calls: BTreeMap::new(),
             pending: 0,
-            awaited: BTreeSet::new(),
+            awaited: BTreeMap::new(),
             responses: VecDeque::new(),
             first_error: None,
             queue_lock: QueueLock::default(),
@@ -190,8 +188,10 @@ impl Acknowledger {
         now: Moment,
     ) -> CallId {
         self.session.resume();
+        let span =
+            settlements.first().zip(settlements.last()).map(|(first, last)| (group, first.first..last.end));
         let call = self.call_leader(SettleRequest { group, worker: self.request.worker, settlements }, now);
-        self.awaited.insert(call);
+        self.awaited.insert(call, span);
         call
     }
 
@@ -208,7 +208,7 @@ impl Acknowledger {
     ) -> CallId {
         let request = DescribeDeliveryRequest { raft_group, offset };
         let call = self.session.describe_delivery(self.queue.clone(), request, now);
-        self.awaited.insert(call);
+        self.awaited.insert(call, None);
         call
     }
 
@@ -235,7 +235,7 @@ impl Acknowledger {
         })?;
         self.pending += 1;
         self.session.resume();
-        self.send(lock, verdict, now);
+        self.send(&[lock], verdict, now);
         Ok(())
     }
 
@@ -248,18 +248,23 @@ impl Acknowledger {
         self.is_idle().then(|| self.first_error.take().map_or(Ok(()), Err))
     }
 
-    fn prepare(&mut self, lock: Lock, verdict: Verdict) {
-        self.request.group = lock.raft_group;
+    /// The ranges belong to one partition.
+    fn prepare(&mut self, ranges: &[Lock], verdict: Verdict) {
+        self.request.group = ranges[0].raft_group;
         self.request.settlements.clear();
-        self.request.settlements.push(Settlement { first: lock.offset, end: lock.end, verdict });
+        self.request.settlements.extend(ranges.iter().map(|lock| Settlement {
+            first: lock.offset,
+            end: lock.end,
+            verdict,
+        }));
     }
 
-    fn send(&mut self, lock: Lock, verdict: Verdict, now: Moment) {
-        self.prepare(lock, verdict);
-        let leader = self.session.routes().endpoint(lock.raft_group);
+    fn send(&mut self, ranges: &[Lock], verdict: Verdict, now: Moment) {
+        self.prepare(ranges, verdict);
+        let leader = self.session.routes().endpoint(self.request.group);
         match leader.and_then(|place| Some((place, self.session.send_once(&self.request, place, now)?))) {
-            Some(id) => self.sent.push_back((id, lock, verdict)),
-            None => self.call(lock, verdict, now),
+            Some(id) => self.sent.extend(ranges.iter().map(|lock| (id, *lock, verdict))),
+            None => ranges.iter().for_each(|lock| self.call(*lock, verdict, now)),
         }
     }
 
@@ -271,7 +276,7 @@ impl Acknowledger {
         if verdict == Verdict::Renew && self.calls.values().any(covers) {
             return;
         }
-        self.prepare(lock, verdict);
+        self.prepare(&[lock], verdict);
         let call = self.call_leader(self.request.clone(), now);
         self.calls.insert(call, (lock, verdict));
     }
@@ -279,24 +284,6 @@ impl Acknowledger {
     fn call_leader(&mut self, request: SettleRequest, now: Moment) -> CallId {
         let route = Route::Leader { topic: self.queue.clone(), raft_group: request.group };
         self.session.call(request, route, OnLoss::Retry, now)
-    }
-
-    fn note_refused_renewal(&mut self, lock: Lock, now: Moment) {
-        // One lost lock must not fail the renewal of the others.
-        if lock.end > lock.offset.plus(1) {
-            for offset in (lock.offset.0..lock.end.0).map(Offset) {
-                self.send(Lock { offset, end: offset.plus(1), ..lock }, Verdict::Renew, now);
-            }
-            return;
-        }
-        for (held, token) in &self.held {
-            if (held.raft_group, held.offset) == (lock.raft_group, lock.offset)
-                && let Some(token) = token.as_ref().and_then(Weak::upgrade)
-                && token.was_renewed.load(Ordering::Relaxed)
-            {
-                token.is_refused.store(true, Ordering::Relaxed);
-            }
-        }
     }
 
     fn complete(&mut self, lock: Lock, verdict: Verdict, error: Option<Error>, now: Moment) {
@@ -317,17 +304,27 @@ impl Acknowledger {
         }
     }
 
+    fn handle_response(&mut self, id: (Endpoint, u32), body: &Bytes, now: Moment) {
+        let Some(first) = self.sent.iter().position(|(sent, ..)| *sent == id) else { return };
+        let ranges = self.sent.range(first..).take_while(|(sent, ..)| *sent == id).count();
+        let error = refusal(body);
+        for _ in 0..ranges {
+            let (_, lock, verdict) = self.sent.remove(first).expect("it was just counted");
+            match &error {
+                Some(error) if is_retriable(error) => self.call(lock, verdict, now),
+                // The response does not say which of the locks is lost.
+                Some(error) if error.code == Code::NotAcquired && ranges > 1 => {
+                    self.send(&[lock], verdict, now)
+                }
+                _ => self.complete(lock, verdict, error.clone(), now),
+            }
+        }
+    }
+
     fn handle_notice(&mut self, notice: Notice, now: Moment) {
         match notice {
             Notice::Reply { place, correlation, body } => {
-                let index = self.sent.iter().position(|(id, ..)| *id == (place, correlation));
-                let Some((_, lock, verdict)) = index.and_then(|index| self.sent.remove(index)) else {
-                    return;
-                };
-                match refusal(&body) {
-                    Some(error) if is_retriable(&error) => self.call(lock, verdict, now),
-                    error => self.complete(lock, verdict, error, now),
-                }
+                self.handle_response((place, correlation), &body, now)
             }
             Notice::Down(lost) => {
                 for sent @ ((place, _), lock, verdict) in std::mem::take(&mut self.sent) {
@@ -336,7 +333,7 @@ impl Acknowledger {
             }
             Notice::CallCompleted { call, result } => match self.calls.remove(&call) {
                 Some((lock, verdict)) => self.complete(lock, verdict, result.err(), now),
-                None if self.awaited.remove(&call) => self.responses.push_back((call, result)),
+                None if self.awaited.remove(&call).is_some() => self.responses.push_back((call, result)),
                 None => self.apply_settings(result, now),
             },
             _ => {}
@@ -372,55 +369,6 @@ impl Acknowledger {
 
     fn refresh_at(&self) -> Option<Moment> {
         (!self.held.is_empty()).then_some(self.refresh_at)
-    }
-
-    /// Renews the locks of late leaders through other nodes too. The direct connection stays, because it may only be
-    /// waiting for a slow accept.
-    fn check_leaders(&mut self, now: Moment) {
-        let interval = self.queue_lock.renewal_interval() / 2;
-        self.check_at = now.plus(interval);
-        let late = self.unanswered().filter(|lock| self.session.is_late(lock.raft_group, interval, now));
-        let late = BTreeMap::from_iter(late.map(|lock| ((lock.raft_group, lock.offset, lock.end), *lock)));
-        for lock in late.into_values() {
-            self.prepare(lock, Verdict::Renew);
-            self.session.send_copies(&self.request, lock.raft_group, now);
-        }
-        if self.proxy_check_at <= now {
-            self.proxy_check_at = now.plus(PROXY_CHECK_INTERVAL);
-            let raft_groups = self.unanswered().map(|lock| lock.raft_group);
-            let leader = self.session.unresponsive_leader(raft_groups, PROXY_CHECK_INTERVAL, now);
-            self.session.check_unresponsive(leader, now);
-        }
-    }
-
-    fn update_tokens(&self, now: Moment) {
-        // A session whose login was refused sends no renewal.
-        let grace = if self.session.is_suspended() { Duration::ZERO } else { OVERDUE_AFTER };
-        for (lock, token) in &self.held {
-            let Some(token) = token.as_ref().and_then(Weak::upgrade) else { continue };
-            let confirmed_at = self.confirmed_at.get(&lock.raft_group).copied().unwrap_or_default();
-            let unconfirmed_for = confirmed_at.max(lock.acquired_at).until(now);
-            token.is_overdue.store(unconfirmed_for > self.queue_lock.duration() + grace, Ordering::Relaxed);
-            token.was_renewed.store(true, Ordering::Relaxed);
-        }
-    }
-
-    fn renew_all(&mut self, now: Moment) {
-        self.renewed_at = now;
-        self.forget_dropped();
-        self.update_tokens(now);
-        let mut index = 0;
-        while let Some(&(mut run, _)) = self.held.get(index) {
-            index += 1;
-            while let Some((next, _)) = self.held.get(index)
-                && (next.raft_group, next.offset) == (run.raft_group, run.end)
-            {
-                run.end = next.end;
-                index += 1;
-            }
-            // An earlier renewal is no substitute: its response may be waiting behind that of a slow accept.
-            self.send(run, Verdict::Renew, now);
-        }
     }
 }
 

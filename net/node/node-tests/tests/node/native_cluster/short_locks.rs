@@ -1,10 +1,11 @@
 //! Tests of a healthy native worker with a short lock, while its nodes are overloaded.
 
 use crate::native_cluster::call_with_retry;
-use crate::native_cluster::nodes::{Nodes, on_three};
+use crate::native_cluster::nodes::{Nodes, on_three, on_three_advertising};
 use crate::native_cluster::running_job::{
     Worker, assert_stays_locked, next_job, queue_with_a_job, run_job, start_acquirer,
 };
+use flumen_client::core::worker::AcquiredRecord;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_io::mem::{DiskFaults, Faults, Rate};
@@ -33,14 +34,19 @@ fn set_disk_lag(nodes: &Nodes, ms: u64) {
     (0..3).for_each(|node| nodes.world(node).set_disk_lag(Duration::from_millis(ms)));
 }
 
-/// Starts to accept a second job, while a write takes about two lock times.
-async fn accept_slowly(nodes: &Nodes, leader: usize, worker: &Worker) {
+/// Starts to accept a second job, while each disk operation takes `lag_ms`.
+async fn accept_slowly(nodes: &Nodes, leader: usize, worker: &Worker, lag_ms: u64) {
     let (producer, raft_group) = nodes.home(leader, "t").await;
     producer.produce(raft_group, &["b"]).await.unwrap();
-    let first = next_job(nodes, &worker.acquirer).await.record.offset;
-    set_disk_lag(nodes, 450);
+    let job = next_job(nodes, &worker.acquirer).await;
+    set_disk_lag(nodes, lag_ms);
+    start_to_accept(worker, &job);
+}
+
+fn start_to_accept(worker: &Worker, job: &AcquiredRecord) {
+    let first = job.record.offset;
     let accept = Settlement { first, end: first.plus(1), verdict: Verdict::Accept };
-    worker.acknowledger.act(|engine, now| engine.acknowledge_ranges(raft_group, vec![accept], now));
+    worker.acknowledger.act(|engine, now| engine.acknowledge_ranges(job.raft_group, vec![accept], now));
 }
 
 /// Lets a fault hit a cluster whose worker runs a job. `fault` gets the job's leader.
@@ -109,7 +115,7 @@ fn a_worker_renews_its_lock_while_an_accept_waits_for_the_disks() {
         assert_keeps_lock(seed, async |nodes, leader, worker| {
             delay_clients(nodes, 30);
             (1..3).for_each(|distance| nodes.hide_from_clients((leader + distance) % 3));
-            accept_slowly(nodes, leader, worker).await;
+            accept_slowly(nodes, leader, worker, 450).await;
             sleep(nodes, 300).await;
             nodes.reset_clients(leader);
             sleep(nodes, 2000).await;
@@ -120,10 +126,45 @@ fn a_worker_renews_its_lock_while_an_accept_waits_for_the_disks() {
 }
 
 #[test]
+fn the_renewals_of_many_jobs_do_not_fill_a_connection_behind_a_slow_accept() {
+    on_three_advertising(0, Some("10.0.0.66"), |nodes| async move {
+        let leader = queue_with_a_job(&nodes, LOCK_MS).await;
+        let worker = run_job(&nodes, &[leader]).await;
+        let (producer, raft_group) = nodes.home(leader, "t").await;
+        let mut running = Vec::new();
+        // More ranges than the 32 requests that a simulated node takes from one connection.
+        for _ in 0..40 {
+            producer.produce(raft_group, &["finished", "running"]).await.unwrap();
+            start_to_accept(&worker, &next_job(&nodes, &worker.acquirer).await);
+            let mut job = next_job(&nodes, &worker.acquirer).await;
+            worker.acknowledger.act(|engine, now| engine.hold_with_token(&mut job, now));
+            running.push(job);
+        }
+        accept_slowly(&nodes, leader, &worker, 1200).await;
+        sleep(&nodes, 500).await;
+        set_disk_lag(&nodes, 0);
+        assert_stays_locked(&nodes, &worker, &[leader]).await;
+    });
+}
+
+#[test]
+fn one_lost_lock_does_not_end_the_others_of_its_partition() {
+    assert_keeps_lock(0, async |nodes, leader, worker| {
+        let (producer, raft_group) = nodes.home(leader, "t").await;
+        producer.produce(raft_group, &["finished", "lost"]).await.unwrap();
+        start_to_accept(worker, &next_job(nodes, &worker.acquirer).await);
+        let mut lost = next_job(nodes, &worker.acquirer).await;
+        start_to_accept(worker, &lost);
+        worker.acknowledger.act(|engine, now| engine.hold_with_token(&mut lost, now));
+        sleep(nodes, 3000).await;
+    });
+}
+
+#[test]
 fn a_slow_accept_does_not_make_a_worker_leave_its_leader() {
     for seed in 0..3 {
         assert_keeps_lock(seed, async |nodes, leader, worker| {
-            accept_slowly(nodes, leader, worker).await;
+            accept_slowly(nodes, leader, worker, 450).await;
             for _ in 0..200 {
                 assert!(worker.acknowledger.talks_to(nodes.native(leader)));
                 sleep(nodes, 10).await;
