@@ -9,6 +9,7 @@ use crate::core::acknowledger::LockToken;
 use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
+use crate::core::queue_lock::QueueLock;
 use crate::core::routes::Lookup;
 use crate::core::session::{Engine, Notice, PROBE_INTERVAL, Session};
 use crate::core::subscriber::open;
@@ -151,9 +152,10 @@ pub struct WorkerEngine {
     /// The earliest time at which a record in `acquired` may have reached the socket.
     arrived_at: Moment,
     age_max: Option<Duration>,
-    /// The latest response may have waited in the socket for `age_max`.
+    late_after: Duration,
+    /// The latest response may have waited in the socket for `late_after`.
     was_read_late: bool,
-    /// The application would get no record that is younger than `age_max`.
+    /// The application would get no record that is younger than `late_after`.
     is_always_late: bool,
     refresh_at: Moment,
     /// No request is sent before this time.
@@ -184,6 +186,7 @@ impl WorkerEngine {
             buffer_timeout: BUFFER_TIMEOUT,
             arrived_at: Moment::default(),
             age_max: None,
+            late_after: Duration::MAX,
             was_read_late: false,
             is_always_late: false,
             refresh_at: Moment::default().plus(REFRESH_INTERVAL),
@@ -201,13 +204,13 @@ impl WorkerEngine {
         self.buffer_timeout = timeout.min(BUFFER_TIMEOUT);
     }
 
-    /// Returns records that may have arrived `age_max` ago, even if the application waits for them.
-    pub(crate) fn limit_age(&mut self, age_max: Option<Duration>) {
-        self.age_max = age_max;
+    /// In an ordered queue, returns records whose lock may be ending, even if the application waits for them.
+    pub(crate) fn limit_age(&mut self, lock: &QueueLock) {
+        (self.age_max, self.late_after) = (lock.job_age_max(), lock.late_after());
     }
 
     /// Notes the end of a call. An application that polls rarely and does not wait reads every response late, so the age
-    /// limit would starve it.
+    /// limit and the wait for a confirmation would starve it.
     pub(crate) fn note_poll(&mut self, wait: Duration) {
         self.is_always_late = self.was_read_late && wait < REACQUIRE_TIME;
     }
@@ -471,7 +474,7 @@ impl WorkerEngine {
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
         let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
         let InFlight { place, unread_for, .. } = self.in_flight.swap_remove(index);
-        self.was_read_late = self.age_max.is_some_and(|age_max| unread_for >= age_max);
+        self.was_read_late = unread_for >= self.late_after;
         let buffered = self.acquired.len();
         let result = result.and_then(|body| self.unpack(&body, place, now));
         if self.acquired.len() > buffered {
@@ -502,10 +505,11 @@ impl WorkerEngine {
         // A node before release 0.1.4 counts every delivery, and would confirm a job that another worker has finished.
         let unconfirmed = alone.filter(|_| self.session.has_feature(place, FEATURE_CONFIRMED_STARTS));
         let unconfirmed = unconfirmed.map(|range| range.first);
-        let confirmation = if unconfirmed.is_some() { Confirmation::Needed } else { Confirmation::Done };
+        let must_wait = unconfirmed.is_some() && !self.is_always_late;
+        let confirmation = if must_wait { Confirmation::Needed } else { Confirmation::Done };
         let result = self.buffer_records(reply, confirmation);
-        // A record that no worker can decode must still use up its deliveries.
-        if let (Err(_), Some(offset)) = (&result, unconfirmed) {
+        // A record that starts at once, or that no worker can decode, must still use up its deliveries.
+        if let Some(offset) = unconfirmed.filter(|_| !must_wait || result.is_err()) {
             self.confirm(raft_group, offset, now);
         }
         result

@@ -52,7 +52,7 @@ impl Engines for WorkerEngines {
 
     fn before_step(&mut self) {
         self.acquirer.limit_buffering(self.acknowledger.queue_lock().renewal_interval());
-        self.acquirer.limit_age(self.acknowledger.queue_lock().job_age_max());
+        self.acquirer.limit_age(self.acknowledger.queue_lock());
     }
 
     fn note_pause(&mut self, pause: Duration) {

@@ -39,7 +39,7 @@ impl AsyncEngine for WorkerEngine {
             acknowledger.update(|engine, _, now| {
                 self.without_token().for_each(|acquired| engine.hold_with_token(acquired, now));
                 // An unconfirmed record gets no token, and a leader of 0.1.3 confirms even a finished job.
-                self.limit_age(engine.queue_lock().job_age_max());
+                self.limit_age(engine.queue_lock());
             });
         }
         if self.has_acquired()

@@ -142,3 +142,27 @@ fn a_job_that_has_waited_in_its_workers_socket_still_gets_a_whole_lock_time() {
     let mut other = client.worker("q", WorkerSettings::default()).unwrap();
     assert!(other.acquire(Some(Duration::from_secs(4))).unwrap().is_none());
 }
+
+#[test]
+fn a_worker_that_polls_once_per_lock_time_without_waiting_gets_a_retried_record() {
+    let (_directory, node) = node();
+    let client = Client::new(&node.addr.to_string(), Default::default());
+    for order in ["key", "none"] {
+        let create =
+            format!("topic create {order} --queue -p 1 --set queue.order={order} --set queue.retry.ms=0");
+        node.ok(&Vec::from_iter(create.split(' ')));
+        node.produce(&[order], "job\n");
+        let mut failing = client.worker(order, WorkerSettings::default()).unwrap();
+        for _ in 0..2 {
+            let job = failing.acquire(WAIT).unwrap().unwrap();
+            failing.release(job, Some(Duration::ZERO)).unwrap();
+        }
+        node.ok(&["topic", "alter", order, "--set", "queue.lock.ms=200"]);
+        let mut worker = client.worker(order, WorkerSettings::default()).unwrap();
+        let job = (0..20).find_map(|_| {
+            std::thread::sleep(Duration::from_millis(600));
+            worker.acquire(Some(Duration::ZERO)).unwrap()
+        });
+        assert!(job.is_some(), "{order}");
+    }
+}
