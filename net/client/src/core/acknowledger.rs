@@ -175,6 +175,20 @@ impl Acknowledger {
         self.sent.iter().map(|(_, lock, _)| lock).chain(self.calls.values().map(|(lock, _)| lock))
     }
 
+    /// The records that the application holds, or whose acknowledgement has no response yet.
+    pub(crate) fn unfinished(&self) -> impl Iterator<Item = (RaftGroupId, Offset)> {
+        let held =
+            self.held.iter().filter(|(_, token)| token.as_ref().is_none_or(|token| token.strong_count() > 0));
+        held.map(|(lock, _)| *lock).chain(self.acknowledging()).map(|lock| (lock.raft_group, lock.offset))
+    }
+
+    /// The locks that [`Acknowledger::acknowledge`] has sent, and that have no response yet.
+    fn acknowledging(&self) -> impl Iterator<Item = Lock> {
+        let sent = self.sent.iter().map(|(_, lock, verdict)| (*lock, *verdict));
+        let unanswered = sent.chain(self.calls.values().copied());
+        unanswered.filter(|(_, verdict)| *verdict != Verdict::Renew).map(|(lock, _)| lock)
+    }
+
     fn forget_dropped(&mut self) {
         self.held.retain(|(_, token)| token.as_ref().is_none_or(|token| token.strong_count() > 0));
     }

@@ -1,10 +1,12 @@
-//! What a worker knows of its queue's lock, and the timeouts that follow from it.
+//! What a worker knows of its queue's locks and deliveries, and the timeouts that follow from them.
 
 use crate::core::moment::Moment;
 use std::time::Duration;
 
 /// The default of `queue.lock.ms`.
 const LOCK_DEFAULT: Duration = Duration::from_secs(30);
+/// The default of `queue.deliveries.max`.
+const DELIVERIES_MAX_DEFAULT: u8 = 5;
 /// The number of renewals per lock duration.
 const RENEWALS: u32 = 3;
 /// So that the standby connection is up after half a renewal interval, when it gets copies of the renewals.
@@ -19,13 +21,19 @@ pub(crate) struct QueueLock {
     /// The shortest lock that a held record may have.
     duration: Duration,
     is_ordered: bool,
+    deliveries_max: u8,
     /// The records from this time on have a longer lock than `duration`.
     raised_from: Option<Moment>,
 }
 
 impl Default for QueueLock {
     fn default() -> QueueLock {
-        QueueLock { duration: LOCK_DEFAULT, is_ordered: false, raised_from: None }
+        QueueLock {
+            duration: LOCK_DEFAULT,
+            is_ordered: false,
+            deliveries_max: DELIVERIES_MAX_DEFAULT,
+            raised_from: None,
+        }
     }
 }
 
@@ -35,6 +43,8 @@ impl QueueLock {
     pub(crate) fn update(&mut self, settings: &[(String, String)], oldest_held: Option<Moment>, now: Moment) {
         let value_of = |name: &str| settings.iter().find(|(key, _)| key == name).map(|(_, value)| value);
         self.is_ordered = value_of("queue.order").is_some_and(|order| order == "key");
+        let deliveries_max = value_of("queue.deliveries.max").and_then(|max| max.parse().ok());
+        self.deliveries_max = deliveries_max.unwrap_or(DELIVERIES_MAX_DEFAULT);
         let lock =
             value_of("queue.lock.ms").map(|ms| ms.parse().map_or(self.duration, Duration::from_millis));
         let lock = lock.unwrap_or(LOCK_DEFAULT);
@@ -50,6 +60,10 @@ impl QueueLock {
 
     pub(crate) fn duration(&self) -> Duration {
         self.duration
+    }
+
+    pub(crate) fn deliveries_max(&self) -> u8 {
+        self.deliveries_max
     }
 
     pub(crate) fn is_ordered(&self) -> bool {

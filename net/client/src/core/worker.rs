@@ -1,15 +1,14 @@
 //! The engine of a queue worker. While it has no records, it sends one acquire request at a time to each
 //! leader of the queue's partitions. Acknowledgements use a separate connection, so they never wait behind a
 //! long poll. Records that the application does not fetch soon are returned to the queue for other workers.
-//!
-//! A record that is delivered alone may be crashing its workers, or may have waited behind one that does. Its delivery
-//! counts only after a renewal, which this engine sends just before the application gets the record.
 
-use crate::core::acknowledger::LockToken;
+mod confirmation;
+mod isolation;
+
+use crate::core::acknowledger::{Acknowledger, LockToken};
 use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
-use crate::core::queue_lock::QueueLock;
 use crate::core::routes::Lookup;
 use crate::core::session::{Engine, Notice, PROBE_INTERVAL, Session};
 use crate::core::subscriber::open;
@@ -17,20 +16,22 @@ use crate::record::Record;
 use crate::security::is_security_refusal;
 use crate::settings::Settings;
 use bytes::Bytes;
+use confirmation::Confirmation;
 use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::node::FEATURE_CONFIRMED_STARTS;
 use flumen_wire::{LentRecords, SettleRequest, Settlement, TakeReply, TakeRequest, Verdict};
+use isolation::Isolation;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Acquired records wait at most this long for the application before they are returned.
 const BUFFER_TIMEOUT: Duration = Duration::from_millis(500);
-/// A record is returned if its leader has not confirmed its start within this time.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// A record starts with a renewal once it has waited for this fraction of its maximum age.
 const LATE_FRACTION: u32 = 20;
+/// A retried record takes three polls to start. With pauses of this fraction of its maximum age, it might not.
+const RARE_POLL_FRACTION: u32 = 4;
 /// A call that waits this long can return a record and acquire another.
 const REACQUIRE_TIME: Duration = Duration::from_millis(100);
 /// The interval of metadata refreshes, and the longest wait of a request. Both delay the use of an added
@@ -69,23 +70,13 @@ pub struct AcquiredRecord {
     pub(crate) token: Option<Arc<LockToken>>,
     pub(crate) source: Source,
     confirmation: Confirmation,
-}
-
-/// The state of the renewal that confirms the start of a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Confirmation {
-    /// It is complete, or the record needs none.
-    Done,
-    Needed,
-    Sent {
-        call: CallId,
-        until: Moment,
-    },
+    /// It may be crashing its workers.
+    is_suspect: bool,
 }
 
 /// Whether the application may get a buffered result.
-fn is_ready(next: &Result<AcquiredRecord>) -> bool {
-    !next.as_ref().is_ok_and(|acquired| acquired.confirmation != Confirmation::Done)
+fn is_ready(next: &Result<AcquiredRecord>, isolation: &Isolation) -> bool {
+    !next.as_ref().is_ok_and(|acquired| acquired.confirmation != Confirmation::Done || isolation.withholds())
 }
 
 /// The way by which a record has reached the worker. Its acknowledgement can take the same one.
@@ -153,10 +144,11 @@ pub struct WorkerEngine {
     arrived_at: Moment,
     age_max: Option<Duration>,
     late_after: Duration,
-    /// The latest response may have waited in the socket for `late_after`.
-    was_read_late: bool,
-    /// The application would get no record that is younger than `late_after`.
-    is_always_late: bool,
+    /// How long the latest response may have waited in the socket.
+    last_unread_for: Duration,
+    /// That time, if the application's calls are too short to acquire a record; otherwise zero.
+    poll_interval: Duration,
+    isolation: Isolation,
     refresh_at: Moment,
     /// No request is sent before this time.
     retry_at: Moment,
@@ -187,8 +179,9 @@ impl WorkerEngine {
             arrived_at: Moment::default(),
             age_max: None,
             late_after: Duration::MAX,
-            was_read_late: false,
-            is_always_late: false,
+            last_unread_for: Duration::ZERO,
+            poll_interval: Duration::ZERO,
+            isolation: Isolation::default(),
             refresh_at: Moment::default().plus(REFRESH_INTERVAL),
             retry_at: Moment::default(),
             presence: Presence::NeverSeen,
@@ -204,15 +197,29 @@ impl WorkerEngine {
         self.buffer_timeout = timeout.min(BUFFER_TIMEOUT);
     }
 
-    /// In an ordered queue, returns records whose lock may be ending, even if the application waits for them.
-    pub(crate) fn limit_age(&mut self, lock: &QueueLock) {
+    /// Notes the queue's settings and the records that the worker holds.
+    pub(crate) fn observe(&mut self, acknowledger: &Acknowledger) {
+        let lock = acknowledger.queue_lock();
         (self.age_max, self.late_after) = (lock.job_age_max(), lock.late_after());
+        self.isolation.observe(acknowledger);
+    }
+
+    /// Whether the next step depends on [`WorkerEngine::observe`].
+    pub(crate) fn awaits_observation(&self) -> bool {
+        let is_starting = |first: &AcquiredRecord| first.confirmation != Confirmation::Done;
+        self.isolation.is_active()
+            || self.acquired.front().is_some_and(|first| first.as_ref().is_ok_and(is_starting))
+    }
+
+    /// The longest pause between the calls of an event loop in an ordered queue. A longer one would count as a rare poll.
+    pub(crate) fn pause_max(&self) -> Duration {
+        self.age_max.map_or(Duration::MAX, |age_max| age_max / RARE_POLL_FRACTION / 2)
     }
 
     /// Notes the end of a call. An application that polls rarely and does not wait reads every response late, so the age
     /// limit and the wait for a confirmation would starve it.
     pub(crate) fn note_poll(&mut self, wait: Duration) {
-        self.is_always_late = self.was_read_late && wait < REACQUIRE_TIME;
+        self.poll_interval = if wait < REACQUIRE_TIME { self.last_unread_for } else { Duration::ZERO };
     }
 
     /// Notes that the sockets were not read for this long.
@@ -240,7 +247,10 @@ impl WorkerEngine {
 
     /// The next buffered record. If there is none, more are requested.
     pub(crate) fn next(&mut self) -> Option<Result<AcquiredRecord>> {
-        let next = self.acquired.pop_front_if(|next| is_ready(next));
+        let next = self.acquired.pop_front_if(|next| is_ready(next, &self.isolation));
+        if let Some(Ok(job)) = &next {
+            self.isolation.note_start(job);
+        }
         self.is_wanted = next.is_none();
         if self.acquired.is_empty() {
             self.buffered_since = None;
@@ -248,16 +258,17 @@ impl WorkerEngine {
         next
     }
 
-    /// The buffered records up to the next error or unconfirmed record. Does not request more.
+    /// The buffered records up to the next error or suspect record. Does not request more.
     pub(crate) fn drain_ready(&mut self) -> Vec<AcquiredRecord> {
-        std::iter::from_fn(|| self.acquired.pop_front_if(|next| next.is_ok() && is_ready(next))?.ok())
-            .collect()
+        let may_join = |next: &Result<AcquiredRecord>| {
+            next.as_ref().is_ok_and(|job| !job.is_suspect) && is_ready(next, &self.isolation)
+        };
+        std::iter::from_fn(|| self.acquired.pop_front_if(|next| may_join(next))?.ok()).collect()
     }
 
-    /// The buffered records whose locks need a token now. Any renewal would confirm the start of an unconfirmed one.
+    /// The buffered records whose locks need a token now.
     pub(crate) fn without_token(&mut self) -> impl Iterator<Item = &mut AcquiredRecord> {
-        let needs_token =
-            |one: &AcquiredRecord| one.token.is_none() && one.confirmation != Confirmation::Needed;
+        let needs_token = |one: &AcquiredRecord| one.token.is_none() && one.confirmation.allows_renewal();
         let from = match self.acquired.front() {
             Some(Ok(first)) if needs_token(first) => 0,
             // The others get theirs as they arrive.
@@ -272,7 +283,7 @@ impl WorkerEngine {
 
     /// Whether [`WorkerEngine::next`] has a result, or can start to confirm one.
     pub(crate) fn has_acquired(&self) -> bool {
-        self.acquired.front().is_some_and(|first| is_ready(first) || !self.is_wanted)
+        self.acquired.front().is_some_and(|first| is_ready(first, &self.isolation) || !self.is_wanted)
     }
 
     /// The buffered records that the application has not fetched.
@@ -312,7 +323,9 @@ impl WorkerEngine {
         raft_groups.rotate_left(first);
         let mut leaders = std::mem::take(&mut self.scratch.leaders);
         leaders.clear();
-        for (position, raft_group) in raft_groups.iter().enumerate() {
+        for (position, raft_group) in
+            raft_groups.iter().enumerate().filter(|(_, one)| self.isolation.allows(**one))
+        {
             match self.session.routes().endpoint(*raft_group) {
                 Some(place) => leaders.push((place, position, *raft_group)),
                 None => self.session.routes().invalidate(),
@@ -404,16 +417,16 @@ impl WorkerEngine {
             self.buffered_since = None;
             return;
         }
-        let is_aged =
-            !self.is_always_late && self.age_max.is_some_and(|age_max| self.arrived_at.until(now) >= age_max);
+        let is_aged = self.poll_interval < self.late_after
+            && self.age_max.is_some_and(|age_max| self.arrived_at.until(now) >= age_max);
         if now < self.buffered_since.get_or_insert(now).plus(self.buffer_timeout) && !is_aged {
             return;
         }
-        // An application that waits for a confirmation is not busy, and still wants a record.
-        self.is_wanted &= !self.acquired.front().is_some_and(is_ready);
-        let confirming = self.acquired.pop_front_if(|first| {
-            matches!(first, Ok(AcquiredRecord { confirmation: Confirmation::Sent { until, .. }, .. }) if now < *until)
-        });
+        // An application that waits for a confirmation or an isolated job is not busy, and still wants a record.
+        self.is_wanted &= !self.acquired.front().is_some_and(|first| is_ready(first, &self.isolation));
+        let confirming = self
+            .acquired
+            .pop_front_if(|first| first.as_ref().is_ok_and(|first| first.confirmation.awaits_response(now)));
         for (raft_group, settlements) in coalesce_ranges(self.buffered(), Verdict::Return) {
             // The leader releases the records of a lost connection by itself.
             let call = self.call_leader(raft_group, settlements, OnLoss::Fail, now);
@@ -442,39 +455,10 @@ impl WorkerEngine {
         )
     }
 
-    fn confirm(&mut self, raft_group: RaftGroupId, first: Offset, now: Moment) -> CallId {
-        self.call_leader(raft_group, vec![renewal_of(first)], OnLoss::Retry, now)
-    }
-
-    /// Confirms the start of the record that the application waits for.
-    fn confirm_next(&mut self, now: Moment) {
-        let Some(Ok(next)) = self.acquired.front() else { return };
-        if self.is_wanted && next.confirmation == Confirmation::Needed {
-            let call = self.confirm(next.raft_group, next.record.offset, now);
-            if let Some(Ok(next)) = self.acquired.front_mut() {
-                next.confirmation = Confirmation::Sent { call, until: now.plus(CONFIRMATION_TIMEOUT) };
-            }
-        }
-    }
-
-    fn note_confirmation(&mut self, call: CallId, result: &Result<Bytes>) {
-        if let Some(Ok(next)) = self.acquired.front_mut()
-            && matches!(next.confirmation, Confirmation::Sent { call: sent, .. } if sent == call)
-        {
-            next.confirmation = Confirmation::Done;
-            // The application could not take the record before, and one that polls rarely would never get it.
-            self.buffered_since = None;
-            // The lock may have expired in the buffer, and the job's successor may be running.
-            if result.is_err() {
-                self.acquired.pop_front();
-            }
-        }
-    }
-
     fn note_response(&mut self, id: RequestId, result: Result<Bytes>, now: Moment) {
         let Some(index) = self.in_flight.iter().position(|request| request.id == id) else { return };
         let InFlight { place, unread_for, .. } = self.in_flight.swap_remove(index);
-        self.was_read_late = unread_for >= self.late_after;
+        self.last_unread_for = unread_for;
         let buffered = self.acquired.len();
         let result = result.and_then(|body| self.unpack(&body, place, now));
         if self.acquired.len() > buffered {
@@ -505,9 +489,9 @@ impl WorkerEngine {
         // A node before release 0.1.4 counts every delivery, and would confirm a job that another worker has finished.
         let unconfirmed = alone.filter(|_| self.session.has_feature(place, FEATURE_CONFIRMED_STARTS));
         let unconfirmed = unconfirmed.map(|range| range.first);
-        let must_wait = unconfirmed.is_some() && !self.is_always_late;
+        let must_wait = unconfirmed.is_some() && self.poll_interval < self.late_after / RARE_POLL_FRACTION;
         let confirmation = if must_wait { Confirmation::Needed } else { Confirmation::Done };
-        let result = self.buffer_records(reply, confirmation);
+        let result = self.buffer_records(reply, confirmation, unconfirmed.is_some());
         // A record that starts at once, or that no worker can decode, must still use up its deliveries.
         if let Some(offset) = unconfirmed.filter(|_| !must_wait || result.is_err()) {
             self.confirm(raft_group, offset, now);
@@ -516,7 +500,12 @@ impl WorkerEngine {
     }
 
     /// Buffers the acquired records among those in a response's batches.
-    fn buffer_records(&mut self, reply: TakeReply, confirmation: Confirmation) -> Result<()> {
+    fn buffer_records(
+        &mut self,
+        reply: TakeReply,
+        confirmation: Confirmation,
+        is_suspect: bool,
+    ) -> Result<()> {
         let source = self.session.proxy_addresses().map_or(Source::Leader, Source::Proxy);
         let Scratch { ranges, records, .. } = &mut self.scratch;
         *ranges = reply.lent;
@@ -551,6 +540,7 @@ impl WorkerEngine {
                     token: None,
                     source: source.clone(),
                     confirmation,
+                    is_suspect,
                 }));
             } else {
                 self.spare_headers.recycle(record);
@@ -592,9 +582,10 @@ impl Engine for WorkerEngine {
                 _ => {}
             }
         }
+        self.isolation.advance(now);
         self.return_unfetched(now);
         self.confirm_next(now);
-        if self.is_wanted && self.acquired.is_empty() {
+        if self.is_wanted && self.acquired.is_empty() && !self.isolation.withholds() {
             self.session.resume();
             if now < self.retry_at {
                 return;
@@ -607,7 +598,7 @@ impl Engine for WorkerEngine {
     fn deadline(&self, now: Moment) -> Option<Moment> {
         let retry = Some(self.retry_at).filter(|at| *at > now);
         let return_at = self.buffered_since.map(|since| since.plus(self.buffer_timeout));
-        earlier(self.session.deadline(now), earlier(return_at, retry))
+        earlier(earlier(self.session.deadline(now), self.isolation.deadline()), earlier(return_at, retry))
     }
 }
 

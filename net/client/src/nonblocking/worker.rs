@@ -52,7 +52,7 @@ impl Engines for WorkerEngines {
 
     fn before_step(&mut self) {
         self.acquirer.limit_buffering(self.acknowledger.queue_lock().renewal_interval());
-        self.acquirer.limit_age(self.acknowledger.queue_lock());
+        self.acquirer.observe(&self.acknowledger);
     }
 
     fn note_pause(&mut self, pause: Duration) {
@@ -148,9 +148,7 @@ impl Worker {
         if is_flushed || acquirer.has_acquired() || !self.has_started {
             Duration::ZERO
         } else {
-            // A response that ends a longer pause would count as too old.
-            let pause_max =
-                acknowledger.queue_lock().job_age_max().map_or(Duration::MAX, |age_max| age_max / 2);
+            let pause_max = acquirer.pause_max();
             self.reactor.timeout().min(pause_max)
         }
     }

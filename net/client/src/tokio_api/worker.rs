@@ -33,13 +33,12 @@ impl AsyncEngine for WorkerEngine {
     type Waiters = Waiters;
 
     fn deliver(&mut self, waiters: &mut Waiters) {
-        if self.without_token().next().is_some()
+        if (self.without_token().next().is_some() || self.awaits_observation())
             && let Some(acknowledger) = &waiters.acknowledger
         {
             acknowledger.update(|engine, _, now| {
                 self.without_token().for_each(|acquired| engine.hold_with_token(acquired, now));
-                // An unconfirmed record gets no token, and a leader of 0.1.3 confirms even a finished job.
-                self.limit_age(engine.queue_lock());
+                self.observe(engine);
             });
         }
         if self.has_acquired()

@@ -2,7 +2,7 @@
 
 use crate::common::{Node, node, numbers, send_signal, until};
 use flumen_client::WorkerSettings;
-use flumen_client::blocking::{Client, Worker};
+use flumen_client::blocking::{Client, Job, Worker};
 use flumen_client::model::Code;
 use std::time::Duration;
 
@@ -165,4 +165,86 @@ fn a_worker_that_polls_once_per_lock_time_without_waiting_gets_a_retried_record(
         });
         assert!(job.is_some(), "{order}");
     }
+}
+
+/// An ordered queue with two jobs, whose first two deliveries have ended as `end` says.
+fn queue_with_two_retried_jobs(node: &Node, deliveries_max: u8, end: impl Fn(Worker, Vec<Job>)) -> Client {
+    let create = format!(
+        "topic create q --queue -p 1 --set queue.order=key --set queue.retry.ms=0 --set queue.lock.ms=1500 \
+         --set queue.deliveries.max={deliveries_max}"
+    );
+    node.ok(&Vec::from_iter(create.split(' ')));
+    node.produce(&["q", "-K", ":"], "17:a\n18:b\n");
+    let client = Client::new(&node.addr.to_string(), Default::default());
+    for _ in 0..2 {
+        let mut worker = client.worker("q", WorkerSettings::default()).unwrap();
+        let jobs = Vec::from_iter((0..2).map(|_| worker.acquire(WAIT).unwrap().unwrap()));
+        end(worker, jobs);
+    }
+    client
+}
+
+const BRIEFLY: Option<Duration> = Some(Duration::from_secs(2));
+
+#[test]
+fn a_worker_gets_no_other_job_while_it_holds_one_that_may_crash_it() {
+    let (_directory, node) = node();
+    let client = queue_with_two_retried_jobs(&node, 5, |_, _| {});
+    let mut worker = client.worker("q", WorkerSettings::default()).unwrap();
+    let suspect = worker.acquire(WAIT).unwrap().unwrap();
+    assert!(worker.acquire(BRIEFLY).unwrap().is_none());
+    worker.accept(suspect).unwrap();
+    assert!(worker.acquire(WAIT).unwrap().is_some());
+}
+
+#[test]
+fn a_worker_holds_several_jobs_that_have_merely_failed() {
+    let (_directory, node) = node();
+    let client = queue_with_two_retried_jobs(&node, 3, |mut worker, jobs| {
+        jobs.into_iter().for_each(|job| worker.release(job, Some(Duration::ZERO)).unwrap())
+    });
+    let mut worker = client.worker("q", WorkerSettings::default()).unwrap();
+    for _ in 0..2 {
+        assert!(worker.acquire(Some(Duration::from_secs(20))).unwrap().is_some());
+    }
+}
+
+#[test]
+fn the_last_delivery_of_a_job_that_may_crash_its_worker_waits_for_the_workers_other_jobs() {
+    let (_directory, node) = node();
+    let client = queue_with_two_retried_jobs(&node, 3, |_, _| {});
+    // Another worker holds the suspect job until this one has a new job. Returning it leaves it suspect.
+    let mut other = client.worker("q", WorkerSettings::default()).unwrap();
+    let first = other.acquire(WAIT).unwrap().unwrap();
+    other.accept(first).unwrap();
+    let suspect = other.acquire(WAIT).unwrap().unwrap();
+    node.produce(&["q", "-K", ":"], "19:c\n");
+    let mut worker = client.worker("q", WorkerSettings::default()).unwrap();
+    let new = std::iter::repeat_with(|| {
+        other.keep_alive();
+        worker.acquire(Some(Duration::from_millis(20))).unwrap()
+    });
+    let new = new.flatten().next().unwrap();
+    other.put_back(suspect).unwrap();
+    assert!(worker.acquire(Some(Duration::from_secs(4))).unwrap().is_none());
+    worker.accept(new).unwrap();
+    assert_eq!(worker.acquire(WAIT).unwrap().unwrap().delivery_count(), 3);
+}
+
+#[test]
+fn an_async_worker_gets_no_other_job_while_it_holds_one_that_may_crash_it() {
+    let (_directory, node) = node();
+    queue_with_two_retried_jobs(&node, 5, |_, _| {});
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let client = flumen_client::Client::new(&node.addr.to_string(), Default::default());
+        let mut worker = client.worker("q", WorkerSettings::default()).unwrap();
+        let suspect = worker.acquire().await.unwrap();
+        assert!(tokio::time::timeout(BRIEFLY.unwrap(), worker.acquire()).await.is_err());
+        // The worker must wake a caller that is already waiting.
+        let accepted = worker.start_acknowledging(suspect, flumen_wire::Verdict::Accept);
+        let (next, accepted) =
+            tokio::join!(tokio::time::timeout(Duration::from_secs(20), worker.acquire()), accepted);
+        accepted.and(next.unwrap()).unwrap();
+    });
 }

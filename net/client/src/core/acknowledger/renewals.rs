@@ -88,10 +88,7 @@ impl Acknowledger {
     fn renew_through_other_nodes(&mut self, late_after: Duration, now: Moment) {
         self.forget_dropped();
         // A lock must also last until its acknowledgement has arrived.
-        let unanswered =
-            self.sent.iter().map(|(_, lock, verdict)| (*lock, *verdict)).chain(self.calls.values().copied());
-        let acknowledged = unanswered.filter(|(_, verdict)| *verdict != Verdict::Renew);
-        let locks = self.held_locks().chain(acknowledged.map(|(lock, _)| (lock, Certainty::MayHaveEnded)));
+        let locks = self.held_locks().chain(self.acknowledging().map(|lock| (lock, Certainty::MayHaveEnded)));
         for ((raft_group, _), ranges) in requests(locks) {
             if self.session.is_late(raft_group, late_after, now) {
                 self.prepare(&ranges, Verdict::Renew);

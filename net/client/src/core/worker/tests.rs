@@ -41,7 +41,7 @@ fn response(value_sizes: &[usize], deliveries: u8) -> Bytes {
 fn confirming_worker() -> (WorkerEngine, CallId) {
     let mut worker = waiting_worker();
     worker.unpack(&response(&[1], 3), PLACE, at(0)).unwrap();
-    worker.acquired[0].as_mut().unwrap().confirmation = Confirmation::Needed;
+    worker.acquired[0].as_mut().unwrap().confirmation = Confirmation::Described;
     worker.work(at(0));
     let Ok(AcquiredRecord { confirmation: Confirmation::Sent { call, .. }, .. }) = worker.acquired[0] else {
         panic!("the worker has sent no confirmation");

@@ -169,7 +169,8 @@ pub(super) fn release(
     }
     if result.is_ok() && done.released == 0 && output != OutputFormat::Json {
         note(
-            "note: no unreachable worker holds a job; to free the jobs of a connected worker, stop it, or see --departed",
+            "note: no unreachable worker holds a job; to free the jobs of a connected worker, stop it, or see --departed. \
+             After a restart or a restore, a worker counts as unreachable only after ten seconds, so repeat the command then",
         );
     }
     result
