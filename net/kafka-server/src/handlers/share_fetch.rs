@@ -23,7 +23,7 @@ use flumen_access::Resource;
 use flumen_engine::activity::Traffic;
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::metadata::Topic;
-use flumen_engine::shares::{Acquired, Member, Rules, Share, Suspects};
+use flumen_engine::shares::{Acquired, Member, Rules, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::share::{KafkaError, SharePartition, ShareReply, ShareRequest};
@@ -276,11 +276,7 @@ async fn acquire<B: IoBackend>(
         records_max: if is_ordered { session.pace.limit(requested) } else { requested },
         bytes_max: context.fetch_bytes_max(request.bytes_max),
         whole_batches: request.whole_batches,
-        suspects: if is_ordered && suspects::need_quarantine(context) {
-            Suspects::Report
-        } else {
-            Suspects::Deliver
-        },
+        suspects: suspects::treatment(context, &request.group, is_ordered),
     };
     if is_new == Ok(true) {
         context.router().wait_for_any(&acquire_request, &[], Duration::ZERO).await;

@@ -37,6 +37,9 @@ pub enum Suspects {
     Report,
     /// The worker gets only a suspect job. No partition has a lock of the worker since this quarantine began.
     InQuarantine(QuarantineId),
+    /// The request began before the queue had its order, so nothing would isolate or pace its jobs, or keep their
+    /// locks. It gets none.
+    Unexpected,
 }
 
 /// The ready jobs that a request may get.
@@ -107,7 +110,7 @@ impl Quarantines {
             Suspects::Deliver => Offer::All,
             Suspects::Report if first().is_none() => Offer::UpToSuspect,
             Suspects::InQuarantine(id) if first() == Some(id) => Offer::OnlySuspect(id),
-            Suspects::Report | Suspects::InQuarantine(_) => Offer::Nothing,
+            Suspects::Report | Suspects::InQuarantine(_) | Suspects::Unexpected => Offer::Nothing,
         }
     }
 }

@@ -27,7 +27,7 @@ fn prefetches<B: IoBackend>(context: &RequestContext<B>) -> bool {
 }
 
 /// Whether the worker could get a suspect job beside others.
-pub(super) fn need_quarantine<B: IoBackend>(context: &RequestContext<B>) -> bool {
+fn need_quarantine<B: IoBackend>(context: &RequestContext<B>) -> bool {
     other_leaders::fetches_in_parallel(context) || prefetches(context)
 }
 
@@ -52,6 +52,22 @@ pub(super) async fn acquire<B: IoBackend>(
         return Box::pin(acquire_in_quarantine(connection, session, params, until)).await.unwrap_or_default();
     }
     found
+}
+
+/// How a fetch treats the suspect jobs of its group's own queue.
+pub(super) fn treatment<B: IoBackend>(
+    context: &RequestContext<B>,
+    group: &str,
+    is_ordered: bool,
+) -> Suspects {
+    let view = context.view();
+    if is_ordered && need_quarantine(context) {
+        Suspects::Report
+    } else if view.topic(group).is_some_and(|own| context.shard().settings_of(own).orders_by_key()) {
+        Suspects::Deliver
+    } else {
+        Suspects::Unexpected
+    }
 }
 
 /// Prepares a request that may end the worker's deliveries.

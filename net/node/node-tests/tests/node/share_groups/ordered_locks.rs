@@ -3,6 +3,7 @@
 use crate::common::kafka::KafkaClient;
 use crate::common::{NativeClient, log};
 use crate::share_groups::fixture::*;
+use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
 use flumen_wire::StatusRequest;
 
@@ -457,5 +458,21 @@ fn the_node_logs_that_the_locks_of_a_live_member_have_expired() {
         assert_eq!(count(), 0);
         send_heartbeats(&fixture, &member, epoch, 5).await;
         assert_eq!(count(), 1);
+    });
+}
+
+#[test]
+fn a_fetch_that_began_before_the_queue_had_its_order_gets_no_jobs() {
+    on_a_node(|fixture| async move {
+        fixture.create(1, &QUEUE).await;
+        let mut member = fixture.member(TOPIC).await;
+        assert_eq!(member.acquire(500, 0).await, []);
+        let waiting = fixture.backend.spawn(async move { (member.acquire(500, 2000).await, member) });
+        fixture.sleep_ms(100).await;
+        fixture.set_topic(("queue.order", "key")).await;
+        fixture.produce(0, 20).await;
+        let (acquired, mut member) = waiting.await;
+        assert_eq!(acquired, []);
+        assert_eq!(member.acquire(500, 100).await, [(0, 0, 0, 1)]);
     });
 }
