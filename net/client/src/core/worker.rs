@@ -28,6 +28,8 @@ use std::time::Duration;
 
 /// Acquired records wait at most this long for the application before they are returned.
 const BUFFER_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a closing worker waits for the responses to its last requests.
+pub(crate) const CLOSE_LINGER: Duration = Duration::from_millis(100);
 /// A record starts with a renewal once it has waited for this fraction of its maximum age.
 const LATE_FRACTION: u32 = 20;
 /// A retried record takes three polls to start. With pauses of this fraction of its maximum age, it might not.
@@ -227,16 +229,30 @@ impl WorkerEngine {
         self.in_flight.iter_mut().for_each(|request| request.unread_for = request.unread_for.max(pause));
     }
 
-    /// Restarts the lock of a record that has waited, as the application gets it. The acknowledger may not be connected
-    /// to its leader yet, and the application may make no further call during the job.
-    pub(crate) fn renew_if_late(&mut self, acquired: &AcquiredRecord, now: Moment) {
-        if self.age_max.is_some_and(|age_max| self.arrived_at.until(now) >= age_max / LATE_FRACTION)
-            && let Some(leader) = self.session.routes().endpoint(acquired.raft_group)
-        {
-            let settlements = vec![renewal_of(acquired.record.offset)];
-            let request = SettleRequest { group: acquired.raft_group, worker: self.worker, settlements };
-            self.session.send_once(&request, leader, now);
+    /// Restarts the locks of records that have waited, as the application gets the first. The acknowledger may not be
+    /// connected to their leader yet, and the application may make no further call during the job.
+    pub(crate) fn renew_if_late(&mut self, started: &AcquiredRecord, now: Moment) {
+        if self.age_max.is_none_or(|age_max| self.arrived_at.until(now) < age_max / LATE_FRACTION) {
+            return;
         }
+        let buffered = self.acquired.iter().flatten().filter(|one| one.confirmation.allows_renewal());
+        let records = buffered.chain([started]).map(|one| (one.raft_group, one.record.offset)).collect();
+        for (group, settlements) in coalesce_ranges(records, Verdict::Renew) {
+            if let Some(leader) = self.session.routes().endpoint(group) {
+                self.session.send_once(
+                    &SettleRequest { group, worker: self.worker, settlements },
+                    leader,
+                    now,
+                );
+            }
+        }
+    }
+
+    /// Requests no more records, and returns whether jobs of an ordered queue can still arrive. Their keys would wait if
+    /// the worker closed its connections without returning them.
+    pub(crate) fn stop_requesting(&mut self) -> bool {
+        self.is_wanted = false;
+        self.age_max.is_some() && !self.in_flight.is_empty()
     }
 
     /// The next record, for simulations.
@@ -600,10 +616,6 @@ impl Engine for WorkerEngine {
         let return_at = self.buffered_since.map(|since| since.plus(self.buffer_timeout));
         earlier(earlier(self.session.deadline(now), self.isolation.deadline()), earlier(return_at, retry))
     }
-}
-
-fn renewal_of(offset: Offset) -> Settlement {
-    Settlement { first: offset, end: offset.plus(1), verdict: Verdict::Renew }
 }
 
 /// Merges records into contiguous offset ranges with the same verdict, by partition.

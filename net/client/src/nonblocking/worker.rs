@@ -6,7 +6,7 @@ use crate::Record;
 use crate::core::acknowledger::Acknowledger;
 use crate::core::moment::Moment;
 use crate::core::session::Engine;
-use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings};
+use crate::core::worker::{AcquiredRecord, CLOSE_LINGER, WorkerEngine, WorkerSettings};
 use crate::settings::random;
 use flumen_model::{Error, Offset, PartitionNumber, Result};
 use flumen_wire::Verdict;
@@ -121,6 +121,11 @@ impl Worker {
 
     /// Returns the records that the application has not fetched to the queue, and flushes.
     pub fn close(&mut self, wait: Duration) -> Result<bool> {
+        let began = self.reactor.now();
+        self.reactor.run((wait / 2).min(CLOSE_LINGER), |engines, _| {
+            (!engines.acquirer.stop_requesting()).then_some(())
+        });
+        let wait = wait.saturating_sub(began.until(self.reactor.now()));
         while let Some(buffered) = self.reactor.engines.acquirer.next_buffered() {
             let Ok(acquired) = buffered else { continue };
             let now = self.reactor.now();

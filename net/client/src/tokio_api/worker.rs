@@ -3,7 +3,7 @@
 
 use crate::core::acknowledger::{Acknowledger, LockToken};
 use crate::core::calls::CallId;
-use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings, coalesce_ranges};
+use crate::core::worker::{AcquiredRecord, CLOSE_LINGER, WorkerEngine, WorkerSettings, coalesce_ranges};
 use crate::record::Record;
 use crate::settings::Settings;
 use crate::target::Target;
@@ -221,6 +221,12 @@ impl Worker {
     /// Closes the worker. Acquired records that the application has not fetched are returned immediately,
     /// without counting as a delivery.
     pub async fn close(self) {
+        let linger = async {
+            while self.owner.0.update(|engine, _, _| engine.stop_requesting()) {
+                tokio::time::sleep(CLOSE_LINGER / 10).await;
+            }
+        };
+        let _ = tokio::time::timeout(CLOSE_LINGER, linger).await;
         let unseen = self.owner.0.update(|engine, _, _| engine.drain_all());
         for (raft_group, acknowledgements) in coalesce_ranges(unseen, Verdict::Return) {
             // If this fails, closing the connection releases the records too.

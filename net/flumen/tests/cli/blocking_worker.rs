@@ -248,3 +248,32 @@ fn an_async_worker_gets_no_other_job_while_it_holds_one_that_may_crash_it() {
         accepted.and(next.unwrap()).unwrap();
     });
 }
+
+#[test]
+fn a_worker_that_closes_returns_the_job_in_its_socket() {
+    let (_directory, node) = node();
+    let (client, closing) = worker_with_an_unread_job(&node, 30_000);
+    until("the job is sent", || node.ok(&["queue", "jobs", "q"]).contains("running"));
+    drop(closing);
+    let mut other = client.worker("q", WorkerSettings::default()).unwrap();
+    assert_eq!(other.acquire(WAIT).unwrap().unwrap().delivery_count(), 1);
+}
+
+#[test]
+fn a_job_that_has_waited_in_the_socket_does_not_expire_behind_another() {
+    let (_directory, node) = node();
+    let create = "topic create q --queue -p 1 --set queue.order=key --set queue.lock.ms=6000 --set queue.delay.ms=600000";
+    node.ok(&Vec::from_iter(create.split(' ')));
+    node.produce(&["q", "-K", ":"], "17:a\n18:b\n");
+    let client = Client::new(&node.addr.to_string(), Default::default());
+    let mut worker = client.worker("q", WorkerSettings::default()).unwrap();
+    assert!(worker.acquire(Some(Duration::from_secs(1))).unwrap().is_none());
+    // Both jobs come in one response.
+    node.ok(&["topic", "alter", "q", "--set", "queue.delay.ms=0"]);
+    until("the jobs are sent", || node.ok(&["queue", "jobs", "q"]).contains("running"));
+    std::thread::sleep(Duration::from_secs(3));
+    let first = worker.acquire(WAIT).unwrap().unwrap();
+    std::thread::sleep(Duration::from_secs(4));
+    worker.accept(first).unwrap();
+    assert_eq!(worker.acquire(WAIT).unwrap().unwrap().delivery_count(), 1);
+}

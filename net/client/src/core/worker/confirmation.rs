@@ -2,12 +2,13 @@
 //! does. The worker first learns how its previous delivery ended. This delivery counts only after a renewal, which the
 //! worker sends just before the application gets the record.
 
-use super::{WorkerEngine, renewal_of};
+use super::WorkerEngine;
 use crate::core::calls::{CallId, OnLoss};
 use crate::core::moment::Moment;
 use bytes::Bytes;
 use flumen_model::{Offset, RaftGroupId, Result};
 use flumen_wire::node::{DescribeDeliveryRequest, decode_reply};
+use flumen_wire::{Settlement, Verdict};
 use std::time::Duration;
 
 /// A record is returned if its leader has not responded within this time.
@@ -43,7 +44,8 @@ impl Confirmation {
 
 impl WorkerEngine {
     pub(super) fn confirm(&mut self, raft_group: RaftGroupId, first: Offset, now: Moment) -> CallId {
-        self.call_leader(raft_group, vec![renewal_of(first)], OnLoss::Retry, now)
+        let renewal = Settlement { first, end: first.plus(1), verdict: Verdict::Renew };
+        self.call_leader(raft_group, vec![renewal], OnLoss::Retry, now)
     }
 
     /// Sends the next request for the record that the application waits for.
