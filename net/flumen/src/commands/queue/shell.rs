@@ -42,7 +42,7 @@ pub(super) fn run(command: &str, input: &[u8], watchdog: &Watchdog) -> Result<Ex
 /// Checks a command's syntax before any job is acquired, and the programs of a single pipeline. A pipeline has the
 /// exit code of its last program, so a typo in an earlier one would accept every job.
 pub(super) fn check_before_run(command: &str) -> Result<()> {
-    if command.trim().is_empty() {
+    if is_empty(command) {
         return Err(cannot_run(command, "the command is empty, and would accept every job"));
     }
     // If the shell does not start, the first job reports that.
@@ -54,6 +54,16 @@ pub(super) fn check_before_run(command: &str) -> Result<()> {
     let (steps, is_complete) = parse(command);
     let programs = steps.iter().skip_while(|step| step.is_setup());
     if is_complete && programs.skip(1).all(|step| step.is_piped) { check(command, &steps) } else { Ok(()) }
+}
+
+/// Whether a command has only comments, or only words that expand to nothing.
+fn is_empty(command: &str) -> bool {
+    let expands_to_nothing = |step: &SimpleCommand<'_>| {
+        let script = format!("set -- {}\n[ $# -eq 0 ]", step.words.join(" "));
+        Command::new("sh").args(["-c", &script]).output().is_ok_and(|output| output.status.success())
+    };
+    command.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#'))
+        || matches!(parse(command), (steps, true) if steps.len() == 1 && expands_to_nothing(&steps[0]))
 }
 
 fn cannot_run(command: &str, cause: &str) -> Error {
@@ -294,9 +304,11 @@ mod tests {
 
     #[test]
     fn a_command_that_is_empty_or_has_a_syntax_error_is_refused_before_it_runs() {
-        for command in ["", " \n", "if", "cat; echo 'open", "cat |"] {
+        for command in ["", " \n", "# a comment", "$FLUMEN_TEST_UNSET", "if", "cat; echo 'open", "cat |"] {
             assert!(check_before_run(command).is_err(), "{command}");
         }
-        assert_eq!(check_before_run(":"), Ok(()));
+        for command in [":", "# a comment\ncat", "$FLUMEN_TEST_UNSET cat"] {
+            assert_eq!(check_before_run(command), Ok(()), "{command}");
+        }
     }
 }
