@@ -251,6 +251,12 @@ impl Worker {
         }
     }
 
+    /// The queue's `queue.deliveries.max`, for the command line.
+    #[doc(hidden)]
+    pub fn deliveries_max(&self) -> u8 {
+        self.acknowledger.0.lock().engine.queue_lock().deliveries_max()
+    }
+
     /// Whether a job's previous delivery ended without an acknowledgement, for the command line.
     #[doc(hidden)]
     pub fn was_abandoned(&self, job: &Job) -> impl Future<Output = Result<bool>> + use<> {

@@ -319,3 +319,13 @@ fn a_worker_that_reaches_no_node_says_that_it_has_lost_its_lock() {
     node.terminate();
     until("the worker says so", has_said_so);
 }
+
+#[test]
+fn the_note_on_a_last_attempt_announces_no_redelivery() {
+    let (_directory, node) = queue_with("17:new\n");
+    node.ok(&words("topic alter q --set queue.deliveries.max=2 --set queue.retry.ms=0"));
+    let output = node.run(&["queue", "consume", "q", "--count", "2", "--exec", "sleep 0.5; exit 1"]);
+    let notes = String::from_utf8(output.stderr).unwrap();
+    assert!(notes.contains("will be redelivered; attempt 1"), "{notes}");
+    assert!(notes.contains("becomes a dead letter; attempt 2"), "{notes}");
+}

@@ -155,7 +155,7 @@ async fn run_all(
                 let (run, status) = ended.expect("running a command does not panic");
                 let (job, next) = jobs.finish(run);
                 admitted = next;
-                let verdict = status.as_ref().map_or(Verdict::Return, |status| verdict_of(&job, *status));
+                let verdict = status.as_ref().map_or(Verdict::Return, |status| verdict_of(&job, *status, worker.deliveries_max()));
                 acknowledging.spawn(worker.start_acknowledging(job, verdict));
                 result = result.and(status.map(drop));
             }
@@ -222,14 +222,16 @@ fn input_of(job: &Job, format: &Format) -> Vec<u8> {
 }
 
 /// The acknowledgement for a command's exit code. It also prints a note for a failure.
-fn verdict_of(job: &Job, status: ExitStatus) -> Verdict {
+fn verdict_of(job: &Job, status: ExitStatus, deliveries_max: u8) -> Verdict {
     match status.code() {
         Some(0) => Verdict::Accept,
         Some(REJECT_EXIT_CODE) => Verdict::Reject,
         _ => {
             let record = format!("{}/{} {}", job.topic, job.partition, job.offset);
             let deliveries = job.delivery_count();
-            note(format!("note: {record} will be redelivered; attempt {deliveries} failed with {status}"));
+            let fate =
+                if deliveries < deliveries_max { "will be redelivered" } else { "becomes a dead letter" };
+            note(format!("note: {record} {fate}; attempt {deliveries} failed with {status}"));
             Verdict::Release(None)
         }
     }
