@@ -15,6 +15,7 @@ mod locks;
 mod maintenance;
 mod quarantine;
 mod queue_depth;
+mod renewal_lag;
 mod risks;
 
 pub use acquire::{AcquireLimits, AcquireResult};
@@ -53,6 +54,7 @@ pub struct SharePartitions<B: IoBackend> {
     decompressed: decompressed_batches::DecompressedBatches,
     key_samples: RefCell<key_samples::KeySamples>,
     lock_expiries: RefCell<lock_expiries::LockExpiries>,
+    renewal_lag: RefCell<renewal_lag::RenewalLag>,
 }
 
 impl<B: IoBackend> SharePartitions<B> {
@@ -70,6 +72,7 @@ impl<B: IoBackend> SharePartitions<B> {
             decompressed: Default::default(),
             key_samples: RefCell::default(),
             lock_expiries: RefCell::default(),
+            renewal_lag: RefCell::default(),
         }
     }
 

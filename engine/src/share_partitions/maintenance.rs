@@ -13,6 +13,7 @@ use flumen_io::IoBackend;
 use flumen_model::{Code, Offset, RaftGroupId, Result};
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// A range of records that must be written to the dead-letter topic.
 pub struct DeadLetterRange<B: IoBackend> {
@@ -50,6 +51,11 @@ impl<B: IoBackend> SharePartitions<B> {
         receiver.receive().await.unwrap_or_else(closing)
     }
 
+    /// Notes that a worker's renewals may have waited unread for this long, in this shard or one that forwards them.
+    pub fn note_renewal_lag(&self, lag: Duration) {
+        self.renewal_lag.borrow_mut().record(lag, self.shard.backend.now());
+    }
+
     pub(super) fn release_expired(
         &self,
         partition: &Partition<B>,
@@ -63,11 +69,13 @@ impl<B: IoBackend> SharePartitions<B> {
         let now = self.delivery_time();
         renew_uncommitted_locks(partition, share, now.mono);
         let states = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
+            let mut expire_to = now;
             if rules.order.by_key {
+                expire_to.mono = self.renewal_lag.borrow_mut().read_to(now.mono);
                 acquisitions.discount_pause(now.mono);
                 acquisitions.offer_unconfirmed_again(now.mono);
             }
-            let states = acquisitions.expired(ended, rules, now);
+            let states = acquisitions.expired(ended, rules, expire_to);
             acquisitions.mark_abandoned(&states);
             (!states.is_empty()).then(|| (states, acquisitions.has_expired_in_buffer(now.mono)))
         })?;

@@ -28,6 +28,8 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) subscriptions: RefCell<Subscriptions<B>>,
     /// The queue partitions from which this connection's workers have acquired records.
     pub(crate) acquired_from: RefCell<BTreeSet<RaftGroupId>>,
+    /// The queue partitions for which it has sent acknowledgements or renewals.
+    pub(crate) acknowledges_to: RefCell<BTreeSet<RaftGroupId>>,
     /// Whether the client has registered as a reader of a subscription name.
     pub(crate) is_reader: Cell<bool>,
     pub(crate) backup_copy: BackupCopy,
@@ -73,6 +75,7 @@ impl<B: IoBackend> Connection<B> {
             transport,
             subscriptions: RefCell::default(),
             acquired_from: RefCell::default(),
+            acknowledges_to: RefCell::default(),
             is_reader: Cell::new(false),
             backup_copy: Cell::new(Some(Default::default())),
             pushable: Notify::new(),

@@ -197,6 +197,7 @@ impl<B: IoBackend> Connection<B> {
         let context = &self.context;
         match request {
             AnyRequest::Settle(request) => {
+                self.note_acknowledgement(request.group);
                 acknowledge(context, request).await?;
                 Ok(reply::<AcknowledgeRequest>(correlation, &Empty))
             }

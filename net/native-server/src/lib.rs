@@ -18,6 +18,7 @@ mod produce;
 mod protocol;
 mod push;
 mod queue;
+mod read_lag;
 mod routes;
 mod server;
 mod status;

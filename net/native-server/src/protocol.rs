@@ -4,6 +4,7 @@
 use crate::acceptor::Handshake;
 use crate::connection::Connection;
 use crate::framing::NativeFraming;
+use crate::read_lag::ReadLag;
 use bytes::{Buf, BytesMut};
 use flumen_connection::{AfterError, Frame, Framing, Protocol, RECEIVE_BYTES, ReadPlan, Transport};
 use flumen_io::{IoBackend, Mono};
@@ -26,6 +27,7 @@ pub(crate) struct ReadState {
     /// The size of the last complete frame.
     last_frame_bytes: usize,
     slice_started: Mono,
+    lag: ReadLag,
 }
 
 impl<B: IoBackend> Protocol for Connection<B> {
@@ -53,7 +55,8 @@ impl<B: IoBackend> Protocol for Connection<B> {
     fn start_reading(&self) -> ReadState {
         self.context.shard.detect_pause();
         self.context.access.await_login();
-        ReadState { last_frame_bytes: 0, slice_started: self.backend().now() }
+        let now = self.backend().now();
+        ReadState { last_frame_bytes: 0, slice_started: now, lag: ReadLag::starting_at(now) }
     }
 
     #[inline]
@@ -84,7 +87,11 @@ impl<B: IoBackend> Protocol for Connection<B> {
         }
         self.wait_for_capacity(state.last_frame_bytes).await;
         self.handle_any(header, frame.freeze())?;
-        if self.backend().now().since(state.slice_started) > TIME_SLICE {
+        let now = self.backend().now();
+        if let Some(lag) = state.lag.note_request(now) {
+            self.report_renewal_lag(lag);
+        }
+        if now.since(state.slice_started) > TIME_SLICE {
             self.context.shard.flush();
             self.backend().yield_now().await;
             state.slice_started = self.backend().recent();
@@ -100,10 +107,11 @@ impl<B: IoBackend> Protocol for Connection<B> {
         read_plan(received, missing, state.last_frame_bytes)
     }
 
-    fn on_received(&self, state: &mut ReadState, _: &BytesMut, bytes: usize) {
+    fn on_received(&self, state: &mut ReadState, buffer: &BytesMut, bytes: usize) {
         self.context.shard.metrics().native.received(bytes);
         self.context.shard.detect_pause();
         state.slice_started = self.backend().recent();
+        state.lag.note_read(bytes, buffer.len() == buffer.capacity(), state.slice_started);
     }
 
     fn on_error(self: &Rc<Self>, error: &Error) -> AfterError {

@@ -15,7 +15,7 @@ use flumen_model::security::Operation;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_rpc::{
     Acknowledge, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, MarkUnconfirmed,
-    QueueStatus,
+    QueueStatus, ReportRenewalLag,
 };
 use flumen_wire::node::{
     CountJobsReply, DescribeDeliveryReply, DescribeDeliveryRequest, FEATURE_CONFIRMED_STARTS,
@@ -165,6 +165,29 @@ impl<B: IoBackend> Connection<B> {
         if self.context.features & FEATURE_CONFIRMED_STARTS != 0 {
             // A leader before release 0.1.4 counts every delivery.
             let _ = self.context.call_leader(raft_group, MarkUnconfirmed { raft_group, member }).await;
+        }
+    }
+
+    pub(crate) fn note_acknowledgement(&self, raft_group: RaftGroupId) {
+        // Unknown ids would make the set unbounded.
+        if self.context.shard.view().partition(raft_group).is_some() {
+            self.acknowledges_to.borrow_mut().insert(raft_group);
+        }
+    }
+
+    /// Keeps the leaders from expiring locks whose renewals may be among this connection's unread requests.
+    #[cold]
+    pub(crate) fn report_renewal_lag(&self, lag: Duration) {
+        let context = &self.context;
+        let here = (context.shard.node(), context.shard.id());
+        let partitions = self.acknowledges_to.borrow();
+        let ordered = partitions.iter().filter(|raft_group| self.is_ordered(**raft_group));
+        let leaders =
+            ordered.filter_map(|raft_group| context.remote_leader(*raft_group).unwrap_or(Ok(here)).ok());
+        let report = ReportRenewalLag { lag_ms: u32::try_from(lag.as_millis()).unwrap_or(u32::MAX) };
+        for (node, shard) in BTreeSet::from_iter(leaders) {
+            // A leader before release 0.1.4 rejects it.
+            drop(context.shard.backend().spawn(context.router.call_node(node, shard, report)));
         }
     }
 

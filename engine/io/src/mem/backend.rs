@@ -218,7 +218,12 @@ impl IoBackend for MemBackend {
 
     fn yield_now(&self) -> impl Future<Output = ()> + 'static {
         let mut yielded = false;
+        let nanos = self.0.world.0.yield_nanos.get();
+        let mut others = (nanos > 0).then(|| Box::pin(Sleep::new(self.0.process.clone(), nanos)));
         poll_fn(move |cx| {
+            if let Some(others) = &mut others {
+                return others.as_mut().poll(cx);
+            }
             if std::mem::replace(&mut yielded, true) {
                 return Poll::Ready(());
             }

@@ -47,6 +47,7 @@ pub(super) struct Inner {
     pub(super) injector: Rc<FaultInjector>,
     pub(super) clock: Cell<u64>,
     pub(super) read_steps: ReadSteps,
+    pub(super) yield_nanos: Cell<u64>,
     pub(super) wall: WallClock,
     /// The offset of the monotonic clocks from simulated time: each machine has its own origin.
     pub(super) uptime: Cell<u64>,
@@ -78,6 +79,7 @@ impl MemWorld {
             injector,
             clock: Cell::new(0),
             read_steps: ReadSteps::default(),
+            yield_nanos: Cell::new(0),
             wall: WallClock::default(),
             uptime: Cell::new(0),
             attachment,
@@ -230,6 +232,11 @@ impl MemWorld {
     /// Advances the monotonic clocks with each reading, as if the thread were preempted between any two.
     pub fn set_clock_step(&self, step: Duration) {
         self.0.read_steps.step_nanos.set(step.as_nanos() as u64);
+    }
+
+    /// Makes a task that yields wait this long, as on a core that is saturated with other tasks.
+    pub fn set_yield_time(&self, time: Duration) {
+        self.0.yield_nanos.set(time.as_nanos() as u64);
     }
 
     /// Advances the monotonic clocks once, after so many readings, as if the process were paused within a

@@ -526,8 +526,8 @@ impl Acquisitions {
         let state = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
             // Its connection was to an earlier leader, whose response may never have reached the worker.
             Slot::Acquired { until, deliveries, .. } if self.inherited.contains(range.start) => (until
-                <= self.inherited_checked_at)
-                .then(|| (range.clone(), state(AcknowledgeType::Return, deliveries, rules, now.wall))),
+                <= self.inherited_checked_at.min(now.mono))
+            .then(|| (range.clone(), state(AcknowledgeType::Return, deliveries, rules, now.wall))),
             Slot::Acquired { holder, until, deliveries, is_disconnected, progress, .. } => {
                 let is_closed = ended == Some(holder.connection);
                 // After a disconnect, the grace period has been the delay.

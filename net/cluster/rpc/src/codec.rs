@@ -276,6 +276,7 @@ kinds! {
     120 ReleaseUnreachable;
     121 QuarantineWorker;
     122 MarkUnconfirmed;
+    123 ReportRenewalLag;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

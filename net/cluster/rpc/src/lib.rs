@@ -46,7 +46,7 @@ pub use leaders::{Leaders, UpdateSource};
 pub use leadership_updates::{NodeLeaderships, PollLeaderships};
 pub use queue::{
     Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
-    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ScanJobs,
+    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
 };
 pub use request::{
     AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds,

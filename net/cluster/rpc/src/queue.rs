@@ -81,6 +81,13 @@ pub struct MarkUnconfirmed {
     pub member: Member,
 }
 
+/// Reports that a worker's renewals may be waiting unread in a saturated shard.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct ReportRenewalLag {
+    /// The longest time for which one may have waited.
+    pub lag_ms: u32,
+}
+
 /// Requests whether a job's last delivery ended without an acknowledgement.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct DescribeDelivery {

@@ -15,7 +15,7 @@ use crate::mirror::{
 };
 use crate::queue::{
     Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
-    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ScanJobs,
+    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
 use crate::share::{
@@ -405,6 +405,7 @@ requests! {
     AnnounceRenewal(AnnounceRenewal) -> ();
     QuarantineWorker(QuarantineWorker) -> QuarantineStatus;
     MarkUnconfirmed(MarkUnconfirmed) -> ();
+    ReportRenewalLag(ReportRenewalLag) -> ();
     CountQueues(CountQueues) -> Vec<Result<QueueStatus>>;
     AcquireShared(AcquireShared) -> AcquireOutcome;
     AcknowledgeShared(AcknowledgeShared) -> ();

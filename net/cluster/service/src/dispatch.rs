@@ -60,6 +60,7 @@ dispatch! {
         ScanJobs => scan_jobs,
         DescribeDelivery => describe_delivery,
         MarkUnconfirmed => mark_unconfirmed,
+        ReportRenewalLag => report_renewal_lag,
         ReleaseUnreachable => release_unreachable,
         ReadFinishedJobs => read_finished_jobs,
         StoreFinishedJobs => store_finished_jobs,

@@ -12,7 +12,7 @@ use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::mirror::{ReadFinishedJobs, StoreFinishedJobs};
 use flumen_rpc::{
     Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery,
-    LeaveQueue, MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ScanJobs,
+    LeaveQueue, MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -219,6 +219,11 @@ impl<B: IoBackend> ShardService<B> {
         let partition = self.partition(request.raft_group, None)?;
         let shares = &self.shard.jobs().shares;
         shares.mark_unconfirmed(&partition, &shares.owner_of(&partition)?.name, request.member)
+    }
+
+    pub(crate) async fn report_renewal_lag(self: Rc<Self>, request: ReportRenewalLag) -> Result<()> {
+        self.shard.jobs().shares.note_renewal_lag(Duration::from_millis(request.lag_ms.into()));
+        Ok(())
     }
 
     pub(crate) async fn release_unreachable(self: Rc<Self>, request: ReleaseUnreachable) -> Result<u64> {

@@ -14,7 +14,7 @@ use crate::mirror::{
 };
 use crate::queue::{
     Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
-    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ScanJobs,
+    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
 };
 use crate::request::{
     AlterTopic, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds, CompactedRecords,
@@ -120,7 +120,7 @@ archived! {
     DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
     ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs, CloseShareSession, DescribeDelivery,
     ExtendLocks, ShareMemberLiveness, ListLiveShareMembers, AnnounceRenewal, ReleaseUnreachable,
-    QuarantineWorker, MarkUnconfirmed,
+    QuarantineWorker, MarkUnconfirmed, ReportRenewalLag,
     // Responses.
     QuarantineStatus, JobPage, FinishedPage, (u64, u64), (ShareMemberStatus, HeartbeatOutage),
     (Vec<(String, ShareMemberStatus)>, HeartbeatOutage),

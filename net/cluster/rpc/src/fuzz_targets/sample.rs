@@ -12,7 +12,7 @@ use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::mirror::*;
 use crate::queue::{
     Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
-    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ScanJobs,
+    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
 };
 use crate::request::{
     AlterTopic, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds, CompactedRecords,
@@ -199,6 +199,7 @@ structs! {
     QuarantineWorker { share member id raft_groups valid_ms }
     QuarantineStatus { holds_jobs has_suspect partitions intact_partitions }
     MarkUnconfirmed { raft_group member }
+    ReportRenewalLag { lag_ms }
     DescribeDelivery { raft_group offset }
     ReleaseUnreachable { raft_group with_departed }
     Holder { member connection }

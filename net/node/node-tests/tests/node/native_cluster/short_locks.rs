@@ -147,6 +147,49 @@ fn the_renewals_of_many_jobs_do_not_fill_a_connection_behind_a_slow_accept() {
     });
 }
 
+/// Makes a worker's only node slow, and fills the connection with renewals of another job for several lock times.
+async fn saturate(nodes: &Nodes, server: usize, worker: &Worker, other: &AcquiredRecord) {
+    nodes.world(server).set_clock_step(Duration::from_micros(110));
+    nodes.world(server).set_yield_time(Duration::from_millis(20));
+    let first = other.record.offset;
+    for _ in 0..150 {
+        let renewal = Settlement { first, end: first.plus(1), verdict: Verdict::Renew };
+        worker
+            .acknowledger
+            .act(|engine, now| engine.acknowledge_ranges(other.raft_group, vec![renewal], now));
+    }
+    for _ in 0..150 {
+        while worker.acknowledger.act(|engine, _| engine.next_range_result()).is_none() {
+            sleep(nodes, 10).await;
+        }
+    }
+    nodes.world(server).set_clock_step(Duration::ZERO);
+    nodes.world(server).set_yield_time(Duration::ZERO);
+}
+
+#[test]
+fn a_lock_outlasts_the_time_in_which_its_renewals_wait_in_a_saturated_node() {
+    for distance in 0..2 {
+        on_three_advertising(0, Some("10.0.0.66"), move |nodes| async move {
+            let leader = queue_with_a_job(&nodes, LOCK_MS).await;
+            let server = (leader + distance) % 3;
+            let worker = run_job(&nodes, &[server]).await;
+            let (producer, raft_group) = nodes.home(leader, "t").await;
+            producer.produce(raft_group, &["b"]).await.unwrap();
+            let mut other = next_job(&nodes, &worker.acquirer).await;
+            worker.acknowledger.act(|engine, now| engine.hold_with_token(&mut other, now));
+            sleep(&nodes, 1000).await;
+
+            let began = nodes.backend.now();
+            saturate(&nodes, server, &worker, &other).await;
+            assert!(nodes.backend.now().since(began) > SECOND, "the node was not saturated");
+            assert_stays_locked(&nodes, &worker, &[server]).await;
+            drop(other);
+            assert_eq!(next_job(&nodes, &worker.acquirer).await.deliveries, 2);
+        });
+    }
+}
+
 #[test]
 fn one_lost_lock_does_not_end_the_others_of_its_partition() {
     assert_keeps_lock(0, async |nodes, leader, worker| {
