@@ -3,6 +3,7 @@
 mod acquire;
 mod acquire_indexed;
 mod decompressed_batches;
+mod deliveries;
 mod excerpt;
 mod finished_jobs;
 mod indexer;

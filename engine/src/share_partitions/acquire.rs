@@ -325,36 +325,6 @@ impl<B: IoBackend> SharePartitions<B> {
         held.ok_or_else(|| unknown_share_group(share)).flatten().map_err(|error| partition.named(error))
     }
 
-    /// Whether a record's last delivery ended without an acknowledgement.
-    ///
-    /// # Errors
-    /// [`Code::NotLeader`], if this replica does not lead.
-    pub fn was_abandoned(&self, partition: &Partition<B>, share: &str, offset: Offset) -> Result<bool> {
-        let now = self.delivery_time();
-        partition
-            .with_acquisitions(share, now, |acquisitions, _, _| acquisitions.was_abandoned(offset))?
-            .ok_or_else(|| unknown_share_group(share))
-    }
-
-    /// Lets a worker's deliveries of records that are delivered alone count only once it renews them.
-    ///
-    /// # Errors
-    /// This replica does not lead, or the share group has not started.
-    pub fn mark_unconfirmed(&self, partition: &Partition<B>, share: &str, member: Member) -> Result<()> {
-        let now = self.delivery_time();
-        partition
-            .with_acquisitions(share, now, |acquisitions, _, _| acquisitions.mark_unconfirmed(member))?
-            .ok_or_else(|| unknown_share_group(share))
-    }
-
-    /// Notes that a native worker has renewed these records, which confirms their start.
-    pub fn confirm_start(&self, partition: &Partition<B>, share: &str, records: &Range<Offset>) {
-        // A new leader does not count the delivery anyway.
-        let _ = partition.with_acquisitions(share, self.delivery_time(), |acquisitions, _, _| {
-            acquisitions.confirm_jobs(records)
-        });
-    }
-
     /// Applies a worker's acknowledgements atomically. They are durable when this returns.
     ///
     /// # Errors

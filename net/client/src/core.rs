@@ -15,7 +15,7 @@ mod login;
 pub mod moment;
 pub mod outgoing;
 pub mod producer;
-pub(crate) mod queue_lock;
+pub(crate) mod queue_rules;
 mod receive;
 mod refusals;
 mod routes;

@@ -66,6 +66,7 @@ impl<B: IoBackend> RequestContext<B> {
             R::Take(request) => self.authorize_worker(&request.groups),
             R::Settle(request) => self.authorize_worker(&[request.group]),
             R::DescribeDelivery(request) => self.authorize_worker(&[request.raft_group]),
+            R::ConfirmStart(request) => self.authorize_worker(&[request.raft_group]),
             R::ListOffsets(request) => access.authorize_partition(Describe, request.group),
             R::Trim(request) => access.authorize_partition(Delete, request.group),
             R::ReleaseJobs(request) => access.authorize_partition(Delete, request.raft_group),

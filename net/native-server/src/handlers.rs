@@ -20,7 +20,7 @@ pub(crate) use transactions::join_transaction;
 
 use crate::connection::Connection;
 use crate::context::RequestContext;
-use crate::queue::{acknowledge, count_jobs, describe_delivery, describe_queues};
+use crate::queue::{acknowledge, confirm_start, count_jobs, describe_delivery, describe_queues};
 use crate::routes::replicas;
 use backup::CHUNK_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
@@ -202,6 +202,7 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<AcknowledgeRequest>(correlation, &Empty))
             }
             AnyRequest::DescribeDelivery(of) => describe_delivery(context, correlation, of).await,
+            AnyRequest::ConfirmStart(of) => confirm_start(context, correlation, of).await,
             AnyRequest::CountJobs(node::CountJobsRequest { groups }) => {
                 Ok(reply::<node::CountJobsRequest>(correlation, &count_jobs(context, &groups, true).await?))
             }

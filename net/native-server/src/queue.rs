@@ -12,16 +12,17 @@ use flumen_engine::shares::{AcknowledgeType as EngineVerdict, Acquired, Holder, 
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::security::Operation;
-use flumen_model::{Code, Error, RaftGroupId, Result};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_rpc::{
-    Acknowledge, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, MarkUnconfirmed,
-    QueueStatus, ReportRenewalLag,
+    Acknowledge, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, MarkStarted,
+    MarkUnconfirmed, QueueStatus, ReportRenewalLag,
 };
 use flumen_wire::node::{
-    CountJobsReply, DescribeDeliveryReply, DescribeDeliveryRequest, FEATURE_CONFIRMED_STARTS,
+    ConfirmStartRequest, CountJobsReply, DescribeDeliveryReply, DescribeDeliveryRequest,
+    FEATURE_CONFIRMED_STARTS,
 };
 use flumen_wire::{
-    AcknowledgeRequest, AcquireRequest, DescribeQueuesReply, DescribeQueuesRequest, QueueDescription,
+    AcknowledgeRequest, AcquireRequest, DescribeQueuesReply, DescribeQueuesRequest, Empty, QueueDescription,
     Verdict, encode_acquire_reply_header, frame,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -181,7 +182,7 @@ impl<B: IoBackend> Connection<B> {
         let context = &self.context;
         let here = (context.shard.node(), context.shard.id());
         let partitions = self.acknowledges_to.borrow();
-        let ordered = partitions.iter().filter(|raft_group| self.is_ordered(**raft_group));
+        let ordered = partitions.iter().filter(|raft_group| is_ordered(&self.context, **raft_group));
         let leaders =
             ordered.filter_map(|raft_group| context.remote_leader(*raft_group).unwrap_or(Ok(here)).ok());
         let report = ReportRenewalLag { lag_ms: u32::try_from(lag.as_millis()).unwrap_or(u32::MAX) };
@@ -196,27 +197,26 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) fn release_workers(&self) {
         let is_expelled = || self.context.access.check_session().is_err();
         for raft_group in self.acquired_from.take() {
-            if !(self.is_ordered(raft_group) && is_expelled()) {
+            if !(is_ordered(&self.context, raft_group) && is_expelled()) {
                 release(&self.context, raft_group);
             }
         }
-    }
-
-    fn is_ordered(&self, raft_group: RaftGroupId) -> bool {
-        let view = self.context.shard.view();
-        view.partition(raft_group).is_some_and(|(topic, _)| topic.settings.orders_by_key())
     }
 
     /// Releases the records of the queues that the client may no longer consume, and so cannot acknowledge. It
     /// may still be running them, so those of an ordered queue stay until their locks or its connection end.
     pub(crate) fn release_revoked_workers(&self) {
         let is_revoked = |raft_group: &RaftGroupId| {
-            !self.is_ordered(*raft_group)
+            !is_ordered(&self.context, *raft_group)
                 && self.context.authorize_worker(&[*raft_group]).is_err_and(|error| is_denial(&error))
         };
         let revoked: Vec<_> = self.acquired_from.borrow_mut().extract_if(.., is_revoked).collect();
         revoked.into_iter().for_each(|raft_group| release(&self.context, raft_group));
     }
+}
+
+fn is_ordered<B: IoBackend>(context: &RequestContext<B>, raft_group: RaftGroupId) -> bool {
+    context.shard.view().partition(raft_group).is_some_and(|(topic, _)| topic.settings.orders_by_key())
 }
 
 /// Applies a worker's acknowledgements.
@@ -241,8 +241,27 @@ pub(crate) async fn describe_delivery<B: IoBackend>(
     correlation: u32,
     DescribeDeliveryRequest { raft_group, offset }: DescribeDeliveryRequest,
 ) -> Result<Vec<Bytes>> {
-    let was_abandoned = context.call_leader(raft_group, DescribeDelivery { raft_group, offset }).await?;
-    Ok(reply::<DescribeDeliveryRequest>(correlation, &DescribeDeliveryReply { was_abandoned }))
+    let (was_abandoned, deliveries_max) =
+        context.call_leader(raft_group, DescribeDelivery { raft_group, offset }).await?;
+    let is_ordered = is_ordered(context, raft_group);
+    let delivery = DescribeDeliveryReply { was_abandoned, deliveries_max, is_ordered };
+    Ok(reply::<DescribeDeliveryRequest>(correlation, &delivery))
+}
+
+/// Renews a record's lock, and notes its start.
+pub(crate) async fn confirm_start<B: IoBackend>(
+    context: &RequestContext<B>,
+    correlation: u32,
+    ConfirmStartRequest { raft_group, worker, offset, is_alone }: ConfirmStartRequest,
+) -> Result<Vec<Bytes>> {
+    let member = Member(worker);
+    let acknowledgements = vec![(offset, Offset(offset.0.saturating_add(1)), EngineVerdict::Renew)];
+    context.call_leader(raft_group, Acknowledge { raft_group, member, acknowledgements }).await?;
+    match context.call_leader(raft_group, MarkStarted { raft_group, member, offset, is_alone }).await {
+        // A leader before release 0.1.4 rejects it as invalid, and counts every delivery.
+        Err(error) if error.code != Code::InvalidRequest => Err(error),
+        _ => Ok(reply::<ConfirmStartRequest>(correlation, &Empty)),
+    }
 }
 
 /// If this fails, the acquisition locks expire soon anyway.

@@ -242,6 +242,7 @@ impl HealthyWorkers {
         let acknowledger = Acknowledger::new(context.client_settings(), TOPIC, 1);
         let acknowledger = context.drive(acknowledger.expect("the settings are valid"));
         while !self.is_over.get() {
+            acknowledger.act(|held, _| acquirer.act(|engine, _| engine.observe(held)));
             let mut jobs =
                 acquirer.act(|engine, _| Vec::from_iter(std::iter::from_fn(|| engine.next_record()?.ok())));
             if jobs.is_empty() {

@@ -128,6 +128,7 @@ impl NativeQueue {
         let acknowledger = context
             .drive(Acknowledger::new(context.client_settings(), TOPIC, id).expect("the settings are valid"));
         while !context.observed.has_violation() {
+            acknowledger.act(|held, _| acquirer.act(|engine, _| engine.observe(held)));
             let mut jobs =
                 acquirer.act(|engine, _| Vec::from_iter(std::iter::from_fn(|| engine.next_record()?.ok())));
             for job in &mut jobs {

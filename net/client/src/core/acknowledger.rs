@@ -5,13 +5,12 @@ mod renewals;
 use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
-use crate::core::queue_lock::QueueLock;
+use crate::core::queue_rules::QueueRules;
 use crate::core::session::{Engine, Notice, Session};
 use crate::core::worker::{AcquiredRecord, Source};
 use crate::settings::Settings;
 use bytes::Bytes;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
-use flumen_wire::node::DescribeDeliveryRequest;
 use flumen_wire::{MetadataRequest, SettleRequest, Settlement, Verdict, decode_reply};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -70,14 +69,14 @@ pub struct Acknowledger {
     held: VecDeque<(Lock, Option<Weak<LockToken>>)>,
     /// The calls whose caller waits for the response, with the span of the offsets that each acknowledges.
     awaited: BTreeMap<CallId, Option<(RaftGroupId, Range<Offset>)>>,
-    responses: VecDeque<(CallId, Result<Bytes>)>,
+    results: VecDeque<(CallId, Result<()>)>,
     /// First attempts, by endpoint and correlation id, with one entry for each range. One that fails becomes a call.
     sent: VecDeque<((Endpoint, u32), Lock, Verdict)>,
     calls: BTreeMap<CallId, (Lock, Verdict)>,
     /// The acknowledgements without a result, not counting renewals.
     pending: usize,
     first_error: Option<Error>,
-    queue_lock: QueueLock,
+    queue_rules: QueueRules,
     has_requested_lock: bool,
     renewed_at: Moment,
     /// When each partition has last confirmed a renewal.
@@ -103,9 +102,9 @@ impl Acknowledger {
             calls: BTreeMap::new(),
             pending: 0,
             awaited: BTreeMap::new(),
-            responses: VecDeque::new(),
+            results: VecDeque::new(),
             first_error: None,
-            queue_lock: QueueLock::default(),
+            queue_rules: QueueRules::default(),
             has_requested_lock: false,
             renewed_at: Moment::default(),
             confirmed_at: BTreeMap::new(),
@@ -144,7 +143,7 @@ impl Acknowledger {
         if self.held.is_empty() {
             self.renewed_at = now;
         }
-        if self.queue_lock.is_ordered() {
+        if self.queue_rules.is_ordered() {
             self.refresh_at = self.refresh_at.min(now.plus(LOCK_REFRESH_AFTER_START));
         }
         // The first renewal must not wait for a handshake.
@@ -210,24 +209,7 @@ impl Acknowledger {
     }
 
     pub fn next_range_result(&mut self) -> Option<(CallId, Result<()>)> {
-        self.next_response().map(|(call, result)| (call, result.map(drop)))
-    }
-
-    /// Requests how a job's last delivery ended. [`Acknowledger::next_response`] has the response.
-    pub(crate) fn describe_delivery(
-        &mut self,
-        raft_group: RaftGroupId,
-        offset: Offset,
-        now: Moment,
-    ) -> CallId {
-        let request = DescribeDeliveryRequest { raft_group, offset };
-        let call = self.session.describe_delivery(self.queue.clone(), request, now);
-        self.awaited.insert(call, None);
-        call
-    }
-
-    pub(crate) fn next_response(&mut self) -> Option<(CallId, Result<Bytes>)> {
-        self.responses.pop_front()
+        self.results.pop_front()
     }
 
     /// Starts to acknowledge a held record.
@@ -347,7 +329,9 @@ impl Acknowledger {
             }
             Notice::CallCompleted { call, result } => match self.calls.remove(&call) {
                 Some((lock, verdict)) => self.complete(lock, verdict, result.err(), now),
-                None if self.awaited.remove(&call).is_some() => self.responses.push_back((call, result)),
+                None if self.awaited.remove(&call).is_some() => {
+                    self.results.push_back((call, result.map(drop)))
+                }
                 None => self.apply_settings(result, now),
             },
             _ => {}
@@ -365,16 +349,16 @@ impl Acknowledger {
         let reply = metadata.and_then(|body| decode_reply::<MetadataRequest>(&body)).ok();
         let Some(queue) = reply.as_ref().and_then(|reply| reply.topics.first()) else { return };
         self.forget_dropped();
-        self.queue_lock.update(&queue.settings, self.held.front().map(|(lock, _)| lock.acquired_at), now);
-        self.session.limit_silence(self.queue_lock.silence_timeout());
+        self.queue_rules.update(&queue.settings, self.held.front().map(|(lock, _)| lock.acquired_at), now);
+        self.session.limit_silence(self.queue_rules.silence_timeout());
     }
 
-    pub(crate) fn queue_lock(&self) -> &QueueLock {
-        &self.queue_lock
+    pub(crate) fn queue_rules(&self) -> &QueueRules {
+        &self.queue_rules
     }
 
     fn renew_at(&self) -> Option<Moment> {
-        (!self.held.is_empty()).then(|| self.renewed_at.plus(self.queue_lock.renewal_interval()))
+        (!self.held.is_empty()).then(|| self.renewed_at.plus(self.queue_rules.renewal_interval()))
     }
 
     fn check_at(&self) -> Option<Moment> {

@@ -23,7 +23,7 @@ use crate::servers::Servers;
 use crate::settings::Settings;
 use bytes::Bytes;
 use flumen_model::limits::CLIENT_ID_BYTES_MAX;
-use flumen_model::{Code, Error, NodeId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use flumen_wire::node;
 use flumen_wire::{
     FrameKind, HelloReply, HelloRequest, MetadataRequest, ProduceReply, Push, Request, RoutesRequest,
@@ -331,24 +331,22 @@ impl Session {
         self.calls.add(send, Route::Shard(ShardId(0)), OnLoss::Retry, now, &self.settings)
     }
 
-    /// Starts a call about a job's last delivery; `CallCompleted` follows.
-    pub(crate) fn describe_delivery(
+    /// Starts a call that the leader of a queue's partition knows only with a feature; `CallCompleted` follows.
+    pub(crate) fn call_with_feature(
         &mut self,
-        topic: String,
-        request: node::DescribeDeliveryRequest,
+        request: impl node::Request + Send + 'static,
+        feature: u64,
+        (topic, raft_group): (&str, RaftGroupId),
         now: Moment,
     ) -> CallId {
-        self.routes.topic(&topic);
-        let route = Route::Leader { topic, raft_group: request.raft_group };
+        self.routes.topic(topic);
         let send = move |connection: &mut Connection| {
-            if connection.hello().is_none_or(|hello| hello.features & node::FEATURE_WORKERS == 0) {
-                return Err(Error::new(
-                    Code::Unsupported,
-                    "the node does not describe deliveries; upgrade it",
-                ));
+            if connection.hello().is_none_or(|hello| hello.features & feature == 0) {
+                return Err(Error::new(Code::Unsupported, "the node does not know this request; upgrade it"));
             }
             connection.send_node(&request)
         };
+        let route = Route::Leader { topic: topic.to_owned(), raft_group };
         self.calls.add(send, route, OnLoss::Retry, now, &self.settings)
     }
 

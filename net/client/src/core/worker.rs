@@ -9,6 +9,7 @@ use crate::core::acknowledger::{Acknowledger, LockToken};
 use crate::core::calls::{CallId, OnLoss, Route, is_retriable, refusal};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
+use crate::core::queue_rules::QueueRules;
 use crate::core::routes::Lookup;
 use crate::core::session::{Engine, Notice, PROBE_INTERVAL, Session};
 use crate::core::subscriber::open;
@@ -17,6 +18,7 @@ use crate::security::is_security_refusal;
 use crate::settings::Settings;
 use bytes::Bytes;
 use confirmation::Confirmation;
+pub(crate) use confirmation::History;
 use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::node::FEATURE_CONFIRMED_STARTS;
@@ -72,8 +74,8 @@ pub struct AcquiredRecord {
     pub(crate) token: Option<Arc<LockToken>>,
     pub(crate) source: Source,
     confirmation: Confirmation,
-    /// It may be crashing its workers.
-    is_suspect: bool,
+    /// Only for a record that is delivered alone, by a node of release 0.1.4 or later.
+    pub(crate) history: Option<History>,
 }
 
 /// Whether the application may get a buffered result.
@@ -150,6 +152,7 @@ pub struct WorkerEngine {
     last_unread_for: Duration,
     /// That time, if the application's calls are too short to acquire a record; otherwise zero.
     poll_interval: Duration,
+    assumed_history: History,
     isolation: Isolation,
     refresh_at: Moment,
     /// No request is sent before this time.
@@ -183,6 +186,7 @@ impl WorkerEngine {
             late_after: Duration::MAX,
             last_unread_for: Duration::ZERO,
             poll_interval: Duration::ZERO,
+            assumed_history: History::assumed(&QueueRules::default()),
             isolation: Isolation::default(),
             refresh_at: Moment::default().plus(REFRESH_INTERVAL),
             retry_at: Moment::default(),
@@ -200,9 +204,11 @@ impl WorkerEngine {
     }
 
     /// Notes the queue's settings and the records that the worker holds.
-    pub(crate) fn observe(&mut self, acknowledger: &Acknowledger) {
-        let lock = acknowledger.queue_lock();
-        (self.age_max, self.late_after) = (lock.job_age_max(), lock.late_after());
+    #[doc(hidden)]
+    pub fn observe(&mut self, acknowledger: &Acknowledger) {
+        let rules = acknowledger.queue_rules();
+        (self.age_max, self.late_after) = (rules.job_age_max(), rules.late_after());
+        self.assumed_history = History::assumed(rules);
         self.isolation.observe(acknowledger);
     }
 
@@ -277,7 +283,7 @@ impl WorkerEngine {
     /// The buffered records up to the next error or suspect record. Does not request more.
     pub(crate) fn drain_ready(&mut self) -> Vec<AcquiredRecord> {
         let may_join = |next: &Result<AcquiredRecord>| {
-            next.as_ref().is_ok_and(|job| !job.is_suspect) && is_ready(next, &self.isolation)
+            next.as_ref().is_ok_and(|job| !job.is_suspect()) && is_ready(next, &self.isolation)
         };
         std::iter::from_fn(|| self.acquired.pop_front_if(|next| may_join(next))?.ok()).collect()
     }
@@ -505,12 +511,12 @@ impl WorkerEngine {
         // A node before release 0.1.4 counts every delivery, and would confirm a job that another worker has finished.
         let unconfirmed = alone.filter(|_| self.session.has_feature(place, FEATURE_CONFIRMED_STARTS));
         let unconfirmed = unconfirmed.map(|range| range.first);
-        let must_wait = unconfirmed.is_some() && self.poll_interval < self.late_after / RARE_POLL_FRACTION;
-        let confirmation = if must_wait { Confirmation::Needed } else { Confirmation::Done };
-        let result = self.buffer_records(reply, confirmation, unconfirmed.is_some());
-        // A record that starts at once, or that no worker can decode, must still use up its deliveries.
-        if let Some(offset) = unconfirmed.filter(|_| !must_wait || result.is_err()) {
-            self.confirm(raft_group, offset, now);
+        let confirmation = unconfirmed.map_or(Confirmation::Done, |_| self.first_confirmation_step());
+        let history = unconfirmed.map(|_| self.assumed_history);
+        let result = self.buffer_records(reply, confirmation, history);
+        // A record that no worker can decode must still use up its deliveries.
+        if let Some(offset) = unconfirmed.filter(|_| result.is_err()) {
+            self.confirm(raft_group, offset, true, now);
         }
         result
     }
@@ -520,7 +526,7 @@ impl WorkerEngine {
         &mut self,
         reply: TakeReply,
         confirmation: Confirmation,
-        is_suspect: bool,
+        history: Option<History>,
     ) -> Result<()> {
         let source = self.session.proxy_addresses().map_or(Source::Leader, Source::Proxy);
         let Scratch { ranges, records, .. } = &mut self.scratch;
@@ -556,7 +562,7 @@ impl WorkerEngine {
                     token: None,
                     source: source.clone(),
                     confirmation,
-                    is_suspect,
+                    history,
                 }));
             } else {
                 self.spare_headers.recycle(record);
@@ -577,6 +583,7 @@ impl Engine for WorkerEngine {
                 Notice::CallCompleted { call, result } => {
                     self.returning.remove(&call);
                     self.note_confirmation(call, &result);
+                    self.isolation.note_completed(call);
                     self.note_response(RequestId::Call(call), result, now);
                 }
                 Notice::Reply { place, correlation, body } => {
@@ -598,7 +605,7 @@ impl Engine for WorkerEngine {
                 _ => {}
             }
         }
-        self.isolation.advance(now);
+        self.advance_isolation(now);
         self.return_unfetched(now);
         self.confirm_next(now);
         if self.is_wanted && self.acquired.is_empty() && !self.isolation.withholds() {

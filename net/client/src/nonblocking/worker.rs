@@ -51,7 +51,7 @@ impl Engines for WorkerEngines {
     }
 
     fn before_step(&mut self) {
-        self.acquirer.limit_buffering(self.acknowledger.queue_lock().renewal_interval());
+        self.acquirer.limit_buffering(self.acknowledger.queue_rules().renewal_interval());
         self.acquirer.observe(&self.acknowledger);
     }
 

@@ -3,14 +3,15 @@
 
 use crate::core::acknowledger::{Acknowledger, LockToken};
 use crate::core::calls::CallId;
-use crate::core::worker::{AcquiredRecord, CLOSE_LINGER, WorkerEngine, WorkerSettings, coalesce_ranges};
+use crate::core::worker::{
+    AcquiredRecord, CLOSE_LINGER, History, WorkerEngine, WorkerSettings, coalesce_ranges,
+};
 use crate::record::Record;
 use crate::settings::Settings;
 use crate::target::Target;
 use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
-use bytes::Bytes;
+use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, RaftGroupId, Result};
-use flumen_wire::node::{self, DescribeDeliveryRequest};
 use flumen_wire::{Settlement, Verdict};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -56,10 +57,10 @@ impl AsyncEngine for WorkerEngine {
 }
 
 impl AsyncEngine for Acknowledger {
-    type Waiters = BTreeMap<CallId, oneshot::Sender<Result<Bytes>>>;
+    type Waiters = BTreeMap<CallId, oneshot::Sender<Result<()>>>;
 
     fn deliver(&mut self, callers: &mut Self::Waiters) {
-        while let Some((call, result)) = self.next_response() {
+        while let Some((call, result)) = self.next_range_result() {
             // The caller may have stopped waiting.
             let _ = callers.remove(&call).map(|caller| caller.send(result));
         }
@@ -77,13 +78,14 @@ pub struct Job {
     record: Record,
     deliveries: u8,
     raft_group: RaftGroupId,
+    history: Option<History>,
     /// The lock is renewed while this exists.
     token: Option<Arc<LockToken>>,
 }
 
 impl Job {
-    fn new(AcquiredRecord { raft_group, record, deliveries, token, .. }: AcquiredRecord) -> Job {
-        Job { record, deliveries, raft_group, token }
+    fn new(AcquiredRecord { raft_group, record, deliveries, history, token, .. }: AcquiredRecord) -> Job {
+        Job { record, deliveries, raft_group, history, token }
     }
 
     /// The delivery count, including this delivery. It is a lower bound: a leader failover forgets some
@@ -97,6 +99,12 @@ impl Job {
     /// job should check this and stop.
     pub fn has_lost_lock(&self) -> bool {
         self.token.as_ref().is_some_and(|token| token.is_lost())
+    }
+
+    /// Whether it may have crashed an earlier worker, for the command line.
+    #[doc(hidden)]
+    pub fn is_suspect(&self) -> bool {
+        self.deliveries > ALONE_AFTER && self.history.is_none_or(|history| history.was_abandoned)
     }
 
     /// An earlier name of [`Job::delivery_count`].
@@ -251,23 +259,11 @@ impl Worker {
         }
     }
 
-    /// The queue's `queue.deliveries.max`, for the command line.
+    /// Whether a job becomes a dead letter if it is released, for the command line.
     #[doc(hidden)]
-    pub fn deliveries_max(&self) -> u8 {
-        self.acknowledger.0.lock().engine.queue_lock().deliveries_max()
-    }
-
-    /// Whether a job's previous delivery ended without an acknowledgement, for the command line.
-    #[doc(hidden)]
-    pub fn was_abandoned(&self, job: &Job) -> impl Future<Output = Result<bool>> + use<> {
-        let (caller, response) = oneshot::channel();
-        self.acknowledger.0.update(|engine, callers, now| {
-            callers.insert(engine.describe_delivery(job.raft_group, job.offset, now), caller)
-        });
-        async {
-            let body = response.await.unwrap_or_else(|_| Err(closed()))?;
-            Ok(node::decode_reply::<DescribeDeliveryRequest>(&body)?.was_abandoned)
-        }
+    pub fn is_last_delivery(&self, job: &Job) -> bool {
+        let of_queue = || self.acknowledger.0.lock().engine.queue_rules().deliveries_max();
+        job.deliveries >= job.history.map_or_else(of_queue, |history| history.deliveries_max)
     }
 
     fn call(
@@ -279,7 +275,7 @@ impl Worker {
         self.acknowledger.0.update(|engine, callers, now| {
             callers.insert(engine.acknowledge_ranges(raft_group, ranges, now), caller)
         });
-        async { result.await.unwrap_or_else(|_| Err(closed())).map(drop) }
+        async { result.await.unwrap_or_else(|_| Err(closed())) }
     }
 
     async fn acknowledge(&self, jobs: &[Job], verdict: Verdict) -> Result<()> {

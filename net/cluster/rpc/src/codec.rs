@@ -277,6 +277,7 @@ kinds! {
     121 QuarantineWorker;
     122 MarkUnconfirmed;
     123 ReportRenewalLag;
+    124 MarkStarted;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

@@ -49,7 +49,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         PreviewRetention
         ScanJobs ReadFinishedJobs StoreFinishedJobs CloseShareSession DescribeDelivery ExtendLocks
         ReleaseUnreachable
-        AwaitParked AnnounceRenewal QuarantineWorker MarkUnconfirmed ReportRenewalLag
+        AwaitParked AnnounceRenewal QuarantineWorker MarkUnconfirmed ReportRenewalLag MarkStarted
     });
     samples
 }

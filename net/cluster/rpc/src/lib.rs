@@ -45,7 +45,7 @@ pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, UpdateSource};
 pub use leadership_updates::{NodeLeaderships, PollLeaderships};
 pub use queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, MarkStarted,
     MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
 };
 pub use request::{

@@ -71,7 +71,7 @@ pub struct LeaveQueue {
     pub connection: u64,
 }
 
-/// Lets a worker's deliveries of records that are delivered alone count only once it renews them, because they may
+/// Lets a worker's deliveries of records that are delivered alone count only once it starts them, because they may
 /// wait behind another leader's.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct MarkUnconfirmed {
@@ -81,6 +81,19 @@ pub struct MarkUnconfirmed {
     pub member: Member,
 }
 
+/// Notes that a native worker runs a record that is delivered alone.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct MarkStarted {
+    /// The partition.
+    pub raft_group: RaftGroupId,
+    /// The worker.
+    pub member: Member,
+    /// The record.
+    pub offset: Offset,
+    /// Whether the worker runs no other record.
+    pub is_alone: bool,
+}
+
 /// Reports that a worker's renewals may be waiting unread in a saturated shard.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct ReportRenewalLag {
@@ -88,7 +101,7 @@ pub struct ReportRenewalLag {
     pub lag_ms: u32,
 }
 
-/// Requests whether a job's last delivery ended without an acknowledgement.
+/// Requests whether a job's last delivery ended without an acknowledgement, and the delivery limit.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct DescribeDelivery {
     /// The partition.

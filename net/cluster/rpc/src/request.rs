@@ -14,7 +14,7 @@ use crate::mirror::{
     CheckSource, CopyReport, DescribeCopies, MirrorAdmin, ReadFinishedJobs, StoreFinishedJobs,
 };
 use crate::queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, MarkStarted,
     MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
 };
 use crate::security::{ChangeSecurity, SecurityChanged};
@@ -406,6 +406,7 @@ requests! {
     QuarantineWorker(QuarantineWorker) -> QuarantineStatus;
     MarkUnconfirmed(MarkUnconfirmed) -> ();
     ReportRenewalLag(ReportRenewalLag) -> ();
+    MarkStarted(MarkStarted) -> ();
     CountQueues(CountQueues) -> Vec<Result<QueueStatus>>;
     AcquireShared(AcquireShared) -> AcquireOutcome;
     AcknowledgeShared(AcknowledgeShared) -> ();
@@ -433,7 +434,7 @@ requests! {
     RunTierTask(RunTierTask) -> Vec<Result<Option<TaskResult>>>;
     CountJobs(CountJobs) -> Vec<Result<(QueueStatus, HeldJobs)>>;
     ScanJobs(ScanJobs) -> JobPage;
-    DescribeDelivery(DescribeDelivery) -> bool;
+    DescribeDelivery(DescribeDelivery) -> (bool, u8);
     ReleaseUnreachable(ReleaseUnreachable) -> u64;
     ReadFinishedJobs(ReadFinishedJobs) -> FinishedPage;
     StoreFinishedJobs(StoreFinishedJobs) -> (u64, u64);

@@ -61,6 +61,7 @@ dispatch! {
         DescribeDelivery => describe_delivery,
         MarkUnconfirmed => mark_unconfirmed,
         ReportRenewalLag => report_renewal_lag,
+        MarkStarted => mark_started,
         ReleaseUnreachable => release_unreachable,
         ReadFinishedJobs => read_finished_jobs,
         StoreFinishedJobs => store_finished_jobs,

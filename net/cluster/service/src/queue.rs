@@ -12,7 +12,7 @@ use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::mirror::{ReadFinishedJobs, StoreFinishedJobs};
 use flumen_rpc::{
     Acknowledge, Acquire, AcquireOutcome, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery,
-    LeaveQueue, MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
+    LeaveQueue, MarkStarted, MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -200,19 +200,22 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn acknowledge(self: Rc<Self>, request: Acknowledge) -> Result<()> {
         self.shard.jobs().shares.wait_to_acknowledge().await;
         let partition = self.partition(request.raft_group, None)?;
-        let (shares, ranges) = (&self.shard.jobs().shares, request.ranges());
+        let shares = &self.shard.jobs().shares;
         let owner = shares.owner_of(&partition)?;
-        shares.acknowledge(&partition, &owner.name, request.member, &ranges).await?;
-        for (renewed, _) in ranges.iter().filter(|(_, kind)| *kind == AcknowledgeType::Renew) {
-            shares.confirm_start(&partition, &owner.name, renewed);
-        }
-        Ok(())
+        shares.acknowledge(&partition, &owner.name, request.member, &request.ranges()).await
     }
 
-    pub(crate) async fn describe_delivery(self: Rc<Self>, request: DescribeDelivery) -> Result<bool> {
+    pub(crate) async fn describe_delivery(self: Rc<Self>, request: DescribeDelivery) -> Result<(bool, u8)> {
         let partition = self.partition(request.raft_group, None)?;
         let shares = &self.shard.jobs().shares;
-        shares.was_abandoned(&partition, &shares.owner_of(&partition)?.name, request.offset)
+        shares.describe_delivery(&partition, &shares.owner_of(&partition)?.name, request.offset)
+    }
+
+    pub(crate) async fn mark_started(self: Rc<Self>, request: MarkStarted) -> Result<()> {
+        let MarkStarted { raft_group, member, offset, is_alone } = request;
+        let partition = self.partition(raft_group, None)?;
+        let shares = &self.shard.jobs().shares;
+        shares.mark_started(&partition, &shares.owner_of(&partition)?.name, member, offset, is_alone)
     }
 
     pub(crate) async fn mark_unconfirmed(self: Rc<Self>, request: MarkUnconfirmed) -> Result<()> {

@@ -232,6 +232,34 @@ fn the_last_delivery_of_a_job_that_may_crash_its_worker_waits_for_the_workers_ot
 }
 
 #[test]
+fn a_worker_that_polls_rarely_runs_the_last_delivery_of_a_fatal_job_alone() {
+    let (_directory, node) = node();
+    let client = queue_with_two_retried_jobs(&node, 3, |_, _| {});
+    let mut other = client.worker("q", WorkerSettings::default()).unwrap();
+    let first = other.acquire(WAIT).unwrap().unwrap();
+    other.accept(first).unwrap();
+    let suspect = other.acquire(WAIT).unwrap().unwrap();
+    node.produce(&["q", "-K", ":"], "19:c\n");
+    let mut worker = client.worker("q", WorkerSettings::default()).unwrap();
+    let poll = |worker: &mut Worker| {
+        std::thread::sleep(Duration::from_millis(350));
+        worker.acquire(Some(Duration::ZERO)).unwrap()
+    };
+    let new = (0..60).find_map(|_| {
+        other.keep_alive();
+        poll(&mut worker)
+    });
+    other.put_back(suspect).unwrap();
+    assert!((0..8).all(|_| poll(&mut worker).is_none()));
+    worker.accept(new.unwrap()).unwrap();
+    assert_eq!((0..60).find_map(|_| poll(&mut worker)).unwrap().offset.0, 1);
+    drop(worker);
+    until("the dead letter", || {
+        node.run(&["consume", "dlq.q", "--from", "start", "--to-end"]).stdout == b"b\n"
+    });
+}
+
+#[test]
 fn an_async_worker_gets_no_other_job_while_it_holds_one_that_may_crash_it() {
     let (_directory, node) = node();
     queue_with_two_retried_jobs(&node, 5, |_, _| {});

@@ -34,6 +34,23 @@ message! {
     struct DescribeDeliveryReply {
         /// Whether it ended without an acknowledgement: its lock expired, or its worker disconnected.
         was_abandoned: bool,
+        /// The delivery limit. The queue's share group can have its own.
+        deliveries_max: u8,
+        /// Whether the queue has `queue.order=key`.
+        is_ordered: bool,
+    }
+
+    /// Renews the lock of a record that is delivered alone, and lets that delivery count. It needs
+    /// [`crate::node::FEATURE_CONFIRMED_STARTS`].
+    struct ConfirmStartRequest {
+        /// The partition.
+        raft_group: RaftGroupId,
+        /// The worker.
+        worker: u64,
+        /// The record.
+        offset: Offset,
+        /// Whether the worker runs no other record. Before it starts one, it repeats the request without this.
+        is_alone: bool,
     }
 
     /// Gives the jobs of unreachable Kafka workers to others. It needs [`crate::node::FEATURE_WORKERS`].

@@ -56,7 +56,7 @@ pub const FEATURE_TERM_IDS: u64 = 16384;
 pub const FEATURE_RETENTION_PREVIEW: u64 = 32768;
 /// The feature bit of a node that knows DescribeDelivery and ReleaseJobs, and forwards Take and Settle in version 1.
 pub const FEATURE_WORKERS: u64 = 65536;
-/// The feature bit with which a worker promises to renew a record that is delivered alone before it starts it.
+/// The feature bit with which a worker promises to send ConfirmStart before it starts a record that is delivered alone.
 pub const FEATURE_CONFIRMED_STARTS: u64 = 131_072;
 
 /// All feature bits of this release.
@@ -166,6 +166,8 @@ kinds! {
         DescribeDelivery = 73, DescribeDeliveryRequest => DescribeDeliveryReply, Answered, Any, since 1;
         /// Releases the jobs of unreachable Kafka workers.
         ReleaseJobs = 74, ReleaseJobsRequest => ReleaseJobsReply, Answered, Any, since 1;
+        /// Confirms the start of a record that is delivered alone.
+        ConfirmStart = 75, ConfirmStartRequest => Empty, Answered, Any, since 1;
     }
     pushes {
         /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.

@@ -297,7 +297,7 @@ impl Acquisitions {
         let mut renewed = Vec::new();
         for (held, mut slot) in self.slots.overlapping(range).map(|(held, slot)| (held, *slot)) {
             if let Slot::Acquired { progress, .. } = &mut slot {
-                *progress = Progress::Renewed;
+                *progress = Progress::Started;
                 renewed.push((held.start.max(range.start)..held.end.min(range.end), slot));
             }
         }

@@ -2,11 +2,12 @@
 //!
 //! A worker's crash ends the deliveries of all its jobs. A job that waited behind the fatal one must not become a dead
 //! letter, because its key would continue without it. So a job is delivered alone from its third delivery on, and such
-//! a delivery does not count while the job may be waiting behind another.
+//! a delivery does not count while the job may be waiting behind another. Nor does a native worker's crash make a dead
+//! letter of a job that ran beside others.
 
 use super::{ALONE_AFTER, AcknowledgeType, Acquisitions, Member, Slot, state};
 use crate::shares::{RecordState, Rules};
-use flumen_model::UnixMillis;
+use flumen_model::{Offset, UnixMillis};
 
 /// What the leader knows of an acquired job inside its worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,10 +15,12 @@ pub(super) enum Progress {
     Unknown,
     /// Its Java client keeps polling without renewing it, so the application has not got it.
     Buffered,
-    /// It is delivered alone, but its worker may hold jobs from other leaders, and has not renewed it.
+    /// It is delivered alone, but its worker may hold jobs from other leaders, and has not confirmed its start.
     Unconfirmed,
-    /// Its worker has renewed it, and so has started it.
-    Renewed,
+    /// Its Kafka worker has renewed it, and so has started it, or its native worker runs it alone.
+    Started,
+    /// Its native worker has started it, and may run others too.
+    BesideOthers,
 }
 
 impl Progress {
@@ -60,25 +63,39 @@ impl Progress {
         }
         // A limit of 2 ends before a job is delivered alone. A limit of 1 forbids any repetition.
         let needs_delivery_alone = rules.order.by_key && rules.deliveries_max == ALONE_AFTER;
-        let deliveries_max = rules.deliveries_max + u8::from(needs_delivery_alone);
+        let deliveries_max = match self {
+            Progress::BesideOthers if rules.order.by_key => u8::MAX,
+            _ => rules.deliveries_max + u8::from(needs_delivery_alone),
+        };
         state(AcknowledgeType::Release(retry_ms), deliveries, &Rules { deliveries_max, ..*rules }, now)
     }
 }
 
 impl Acquisitions {
-    /// Lets a worker's deliveries of jobs that are delivered alone count only once it renews them.
+    /// Lets a worker's deliveries of jobs that are delivered alone count only once it starts them.
     pub fn mark_unconfirmed(&mut self, member: Member) {
         let mut marked = Vec::new();
         for (range, mut slot) in self.slots.iter().map(|(range, slot)| (range, *slot)) {
             if let Slot::Acquired { holder, deliveries, progress, .. } = &mut slot
                 && holder.member == member
                 && *deliveries > ALONE_AFTER
-                && *progress != Progress::Renewed
+                && !matches!(progress, Progress::Started | Progress::BesideOthers)
             {
                 *progress = Progress::Unconfirmed;
                 marked.push((range.clone(), slot));
             }
         }
         self.slots.extend(marked);
+    }
+
+    /// Notes that a native worker runs a job, and whether it runs no other.
+    pub fn mark_started(&mut self, member: Member, offset: Offset, is_alone: bool) {
+        let Some(mut slot) = self.slots.get(&offset).copied() else { return };
+        if let Slot::Acquired { holder, progress, .. } = &mut slot
+            && holder.member == member
+        {
+            *progress = if is_alone { Progress::Started } else { Progress::BesideOthers };
+            self.slots.insert(offset..offset.plus(1), slot);
+        }
     }
 }

@@ -71,7 +71,7 @@ impl Acknowledger {
     /// Renews the locks of late leaders through other nodes too. The direct connection stays, because it may only be
     /// waiting for a slow accept.
     pub(super) fn check_leaders(&mut self, now: Moment) {
-        let interval = self.queue_lock.renewal_interval() / 2;
+        let interval = self.queue_rules.renewal_interval() / 2;
         self.check_at = now.plus(interval);
         let is_late = |lock: &Lock| self.session.is_late(lock.raft_group, interval, now);
         if self.unanswered().any(is_late) {
@@ -122,7 +122,7 @@ impl Acknowledger {
             let Some(token) = token.as_ref().and_then(Weak::upgrade) else { continue };
             let confirmed_at = self.confirmed_at.get(&lock.raft_group).copied().unwrap_or_default();
             let unconfirmed_for = confirmed_at.max(lock.acquired_at).until(now);
-            token.is_overdue.store(unconfirmed_for > self.queue_lock.duration() + grace, Ordering::Relaxed);
+            token.is_overdue.store(unconfirmed_for > self.queue_rules.duration() + grace, Ordering::Relaxed);
             token.was_renewed.store(true, Ordering::Relaxed);
         }
     }

@@ -1,18 +1,57 @@
 //! The start of a record that is delivered alone. It may be crashing its workers, or may have waited behind one that
-//! does. The worker first learns how its previous delivery ended. This delivery counts only after a renewal, which the
-//! worker sends just before the application gets the record.
+//! does. The worker first learns how its previous delivery ended. This delivery counts only after a confirmation, which
+//! the worker sends just before the application gets the record.
 
-use super::WorkerEngine;
-use crate::core::calls::{CallId, OnLoss};
+use super::{AcquiredRecord, RARE_POLL_FRACTION, WorkerEngine};
+use crate::core::calls::CallId;
 use crate::core::moment::Moment;
+use crate::core::queue_rules::QueueRules;
 use bytes::Bytes;
 use flumen_model::{Offset, RaftGroupId, Result};
-use flumen_wire::node::{DescribeDeliveryRequest, decode_reply};
-use flumen_wire::{Settlement, Verdict};
+use flumen_wire::node::{
+    ConfirmStartRequest, DescribeDeliveryReply, DescribeDeliveryRequest, FEATURE_CONFIRMED_STARTS,
+    FEATURE_WORKERS, decode_reply,
+};
 use std::time::Duration;
 
 /// A record is returned if its leader has not responded within this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a worker knows of a record's earlier deliveries, and of their limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct History {
+    /// The previous one has ended without an acknowledgement, or the leader has not said how it ended.
+    pub(crate) was_abandoned: bool,
+    pub(crate) deliveries_max: u8,
+    pub(super) is_ordered: bool,
+}
+
+impl History {
+    /// The assumption for a record that its leader has not described.
+    pub(super) fn assumed(rules: &QueueRules) -> History {
+        History {
+            was_abandoned: true,
+            deliveries_max: rules.deliveries_max(),
+            is_ordered: rules.is_ordered(),
+        }
+    }
+}
+
+impl AcquiredRecord {
+    /// Whether it may be crashing its workers.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.history.is_some_and(|history| history.was_abandoned)
+    }
+
+    pub(super) fn needs_isolation(&self) -> bool {
+        self.history.is_some_and(|history| history.was_abandoned && history.is_ordered)
+    }
+
+    /// For the last delivery of a job that needs isolation, how many of those it has had before.
+    pub(super) fn repeats_of_last_delivery(&self) -> Option<u8> {
+        self.deliveries.checked_sub(self.history.filter(|_| self.needs_isolation())?.deliveries_max)
+    }
+}
 
 /// The progress of a record's start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +71,7 @@ pub(super) enum Confirmation {
 }
 
 impl Confirmation {
-    /// Before that, any renewal would confirm the start.
+    /// Before that, its lock would count as one of the worker's other jobs.
     pub(super) fn allows_renewal(self) -> bool {
         matches!(self, Confirmation::Sent { .. } | Confirmation::Done)
     }
@@ -43,9 +82,33 @@ impl Confirmation {
 }
 
 impl WorkerEngine {
-    pub(super) fn confirm(&mut self, raft_group: RaftGroupId, first: Offset, now: Moment) -> CallId {
-        let renewal = Settlement { first, end: first.plus(1), verdict: Verdict::Renew };
-        self.call_leader(raft_group, vec![renewal], OnLoss::Retry, now)
+    /// Such an application would starve if a record had to wait for responses.
+    fn polls_rarely(&self) -> bool {
+        self.poll_interval >= self.late_after / RARE_POLL_FRACTION
+    }
+
+    pub(super) fn first_confirmation_step(&self) -> Confirmation {
+        if self.polls_rarely() { Confirmation::Described } else { Confirmation::Needed }
+    }
+
+    pub(super) fn confirm(
+        &mut self,
+        raft_group: RaftGroupId,
+        offset: Offset,
+        is_alone: bool,
+        now: Moment,
+    ) -> CallId {
+        let request = ConfirmStartRequest { raft_group, worker: self.worker, offset, is_alone };
+        self.session.call_with_feature(request, FEATURE_CONFIRMED_STARTS, (&self.queue, raft_group), now)
+    }
+
+    /// Ends an isolation that is over. The leader must first learn that its job no longer runs alone.
+    pub(super) fn advance_isolation(&mut self, now: Moment) {
+        self.isolation.advance(now, self.poll_interval);
+        if let Some((raft_group, offset)) = self.isolation.overdue_job().filter(|_| self.is_wanted) {
+            let call = self.confirm(raft_group, offset, false, now);
+            self.isolation.end_after(call);
+        }
     }
 
     /// Sends the next request for the record that the application waits for.
@@ -55,11 +118,13 @@ impl WorkerEngine {
         let confirmation = match next.confirmation {
             Confirmation::Needed => {
                 let request = DescribeDeliveryRequest { raft_group, offset };
-                let call = self.session.describe_delivery(self.queue.to_string(), request, now);
+                let call =
+                    self.session.call_with_feature(request, FEATURE_WORKERS, (&self.queue, raft_group), now);
                 Confirmation::Describing { call, until }
             }
             Confirmation::Described if self.isolation.admit(next) => {
-                Confirmation::Sent { call: self.confirm(raft_group, offset, now), until }
+                let call = self.confirm(raft_group, offset, self.isolation.would_run_alone(next), now);
+                if self.polls_rarely() { Confirmation::Done } else { Confirmation::Sent { call, until } }
             }
             _ => return,
         };
@@ -74,7 +139,9 @@ impl WorkerEngine {
             Confirmation::Describing { call, .. } if call == completed => {
                 let reply =
                     result.as_ref().ok().and_then(|body| decode_reply::<DescribeDeliveryRequest>(body).ok());
-                next.is_suspect = reply.is_none_or(|reply| reply.was_abandoned);
+                if let Some(DescribeDeliveryReply { was_abandoned, deliveries_max, is_ordered }) = reply {
+                    next.history = Some(History { was_abandoned, deliveries_max, is_ordered });
+                }
                 next.confirmation = Confirmation::Described;
             }
             Confirmation::Sent { call, .. } if call == completed => {

@@ -13,7 +13,7 @@ use crate::mirror::{
     CheckSource, CopyReport, DescribeCopies, MirrorAdmin, ReadFinishedJobs, StoreFinishedJobs,
 };
 use crate::queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, MarkStarted,
     MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
 };
 use crate::request::{
@@ -120,9 +120,9 @@ archived! {
     DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
     ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs, CloseShareSession, DescribeDelivery,
     ExtendLocks, ShareMemberLiveness, ListLiveShareMembers, AnnounceRenewal, ReleaseUnreachable,
-    QuarantineWorker, MarkUnconfirmed, ReportRenewalLag,
+    QuarantineWorker, MarkUnconfirmed, ReportRenewalLag, MarkStarted,
     // Responses.
-    QuarantineStatus, JobPage, FinishedPage, (u64, u64), (ShareMemberStatus, HeartbeatOutage),
+    QuarantineStatus, JobPage, FinishedPage, (u64, u64), (bool, u8), (ShareMemberStatus, HeartbeatOutage),
     (Vec<(String, ShareMemberStatus)>, HeartbeatOutage),
     String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,
     Vec<Result<Option<TaskResult>>>, Vec<Result<Vec<(Offset, Offset)>>>,

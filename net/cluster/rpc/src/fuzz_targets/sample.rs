@@ -11,7 +11,7 @@ use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
 use crate::mirror::*;
 use crate::queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue,
+    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, MarkStarted,
     MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
 };
 use crate::request::{
@@ -200,6 +200,7 @@ structs! {
     QuarantineStatus { holds_jobs has_suspect partitions intact_partitions }
     MarkUnconfirmed { raft_group member }
     ReportRenewalLag { lag_ms }
+    MarkStarted { raft_group member offset is_alone }
     DescribeDelivery { raft_group offset }
     ReleaseUnreachable { raft_group with_departed }
     Holder { member connection }

@@ -11,8 +11,6 @@ pub(super) struct RunId(u64);
 struct Run {
     id: RunId,
     job: Job,
-    /// The job may have crashed an earlier worker.
-    is_suspect: bool,
     has_reported_lost_lock: bool,
 }
 
@@ -64,7 +62,7 @@ impl RunningJobs {
         }
         self.started += 1;
         let id = RunId(self.started);
-        self.running.push(Run { id, job, is_suspect: false, has_reported_lost_lock: false });
+        self.running.push(Run { id, job, has_reported_lost_lock: false });
         Some(id)
     }
 
@@ -80,15 +78,8 @@ impl RunningJobs {
         (job, next.and_then(|next| self.admit(next)))
     }
 
-    /// Does nothing if the run has ended.
-    pub(super) fn set_suspect(&mut self, id: RunId, is_suspect: bool) {
-        if let Some(run) = self.running.iter_mut().find(|run| run.id == id) {
-            run.is_suspect = is_suspect;
-        }
-    }
-
     pub(super) fn has_suspect(&self) -> bool {
-        self.running.iter().any(|run| run.is_suspect)
+        self.running.iter().any(|run| run.job.is_suspect())
     }
 
     /// Prints a note for each job whose renewal has failed, once.

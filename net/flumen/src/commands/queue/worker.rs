@@ -13,7 +13,6 @@ use flumen_cli::exit::Exit;
 use flumen_cli::format::{Destination, Format};
 use flumen_cli::print::OutputFormat;
 use flumen_client::{Client, Job, Servers, Worker, WorkerSettings};
-use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::Verdict;
 use std::io::{self, Write};
@@ -140,7 +139,6 @@ async fn run_all(
     let mut commands = JoinSet::<(RunId, Result<ExitStatus>)>::new();
     // A partition without a leader must not delay the acknowledgements of the others.
     let mut acknowledging = JoinSet::new();
-    let mut suspicions = JoinSet::<(RunId, bool)>::new();
     let mut lock_checks = interval(LOCK_CHECK_INTERVAL);
     let mut result = Ok(());
     let mut has_ended = false;
@@ -155,17 +153,13 @@ async fn run_all(
                 let (run, status) = ended.expect("running a command does not panic");
                 let (job, next) = jobs.finish(run);
                 admitted = next;
-                let verdict = status.as_ref().map_or(Verdict::Return, |status| verdict_of(&job, *status, worker.deliveries_max()));
+                let verdict = status.as_ref().map_or(Verdict::Return, |status| verdict_of(&job, *status, worker.is_last_delivery(&job)));
                 acknowledging.spawn(worker.start_acknowledging(job, verdict));
                 result = result.and(status.map(drop));
             }
             Some(acknowledged) = acknowledging.join_next() => {
                 result = result.and(ignore_lost_lock(acknowledged.expect("waiting does not panic")));
                 intake.idle_since = Instant::now();
-            }
-            Some(suspicion) = suspicions.join_next() => {
-                let (run, is_suspect) = suspicion.expect("waiting does not panic");
-                jobs.set_suspect(run, is_suspect);
             }
             _ = lock_checks.tick(), if !commands.is_empty() => jobs.report_lost_locks(),
             next = intake.next(worker, held > 0), if has_capacity && !has_ended && result.is_ok() => match next {
@@ -177,13 +171,6 @@ async fn run_all(
             else => return result,
         }
         let Some(run) = admitted else { continue };
-
-        if jobs.job(run).delivery_count() > ALONE_AFTER {
-            // It stays a suspect until the leader clears it. An older leader cannot.
-            jobs.set_suspect(run, true);
-            let was_abandoned = worker.was_abandoned(jobs.job(run));
-            suspicions.spawn(async move { (run, was_abandoned.await.unwrap_or(true)) });
-        }
         let input = input_of(jobs.job(run), format);
         let command = command.to_owned();
         let watchdog = watchdog.clone();
@@ -222,15 +209,14 @@ fn input_of(job: &Job, format: &Format) -> Vec<u8> {
 }
 
 /// The acknowledgement for a command's exit code. It also prints a note for a failure.
-fn verdict_of(job: &Job, status: ExitStatus, deliveries_max: u8) -> Verdict {
+fn verdict_of(job: &Job, status: ExitStatus, is_last_delivery: bool) -> Verdict {
     match status.code() {
         Some(0) => Verdict::Accept,
         Some(REJECT_EXIT_CODE) => Verdict::Reject,
         _ => {
             let record = format!("{}/{} {}", job.topic, job.partition, job.offset);
             let deliveries = job.delivery_count();
-            let fate =
-                if deliveries < deliveries_max { "will be redelivered" } else { "becomes a dead letter" };
+            let fate = if is_last_delivery { "becomes a dead letter" } else { "will be redelivered" };
             note(format!("note: {record} {fate}; attempt {deliveries} failed with {status}"));
             Verdict::Release(None)
         }

@@ -116,8 +116,9 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
         "01000000 1100000000000000 0900000000000000",
         "0000 01000000 1100000000000000 0200000000000000",
     ),
-    (FrameKind::DescribeDelivery, "1100000000000000 0200000000000000", "0000 01"),
+    (FrameKind::DescribeDelivery, "1100000000000000 0200000000000000", "0000 01 05 01"),
     (FrameKind::ReleaseJobs, "1100000000000000 01", "0000 0200000000000000"),
+    (FrameKind::ConfirmStart, "1100000000000000 0700000000000000 0200000000000000 01", "0000"),
 ];
 
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
@@ -390,10 +391,14 @@ fn a_scan_of_jobs_has_its_documented_bytes() {
     );
     check(
         DescribeDeliveryRequest { raft_group: RaftGroupId(17), offset: Offset(2) },
-        DescribeDeliveryReply { was_abandoned: true },
+        DescribeDeliveryReply { was_abandoned: true, deliveries_max: 5, is_ordered: true },
     );
     check(
         ReleaseJobsRequest { raft_group: RaftGroupId(17), with_departed: true },
         ReleaseJobsReply { released: 2 },
+    );
+    check(
+        ConfirmStartRequest { raft_group: RaftGroupId(17), worker: 7, offset: Offset(2), is_alone: true },
+        Empty,
     );
 }

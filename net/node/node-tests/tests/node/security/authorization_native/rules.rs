@@ -119,6 +119,11 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
             let request = node::DescribeDeliveryRequest { raft_group: queue, offset: Offset(0) };
             needs(R::DescribeDelivery(request), &worker)
         }
+        K::ConfirmStart => {
+            let request =
+                node::ConfirmStartRequest { raft_group: queue, worker: 1, offset: Offset(0), is_alone: true };
+            needs(R::ConfirmStart(request), &worker)
+        }
         K::ReleaseJobs => needs(
             R::ReleaseJobs(node::ReleaseJobsRequest { raft_group: queue, with_departed: true }),
             &[(Delete, Topic, "q")],
@@ -294,6 +299,8 @@ async fn is_served(client: &NativeClient, request: &R) -> bool {
         }
         // The producer is wrong, and there is no transaction.
         Some(Code::ProducerFenced | Code::UnknownTransactionalId | Code::InvalidTransactionState) => true,
+        // The worker holds no record.
+        Some(Code::NotAcquired) if matches!(request, R::ConfirmStart(_)) => true,
         // The topic is not compacted.
         Some(Code::InvalidRequest) if matches!(request, R::Compact(_) | R::DescribeCompaction(_)) => true,
         Some(code) => panic!("{request:?} failed with {code:?}"),

@@ -17,7 +17,7 @@ const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 const CHANGE_SETTLES_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(crate) struct QueueLock {
+pub(crate) struct QueueRules {
     /// The shortest lock that a held record may have.
     duration: Duration,
     is_ordered: bool,
@@ -26,9 +26,9 @@ pub(crate) struct QueueLock {
     raised_from: Option<Moment>,
 }
 
-impl Default for QueueLock {
-    fn default() -> QueueLock {
-        QueueLock {
+impl Default for QueueRules {
+    fn default() -> QueueRules {
+        QueueRules {
             duration: LOCK_DEFAULT,
             is_ordered: false,
             deliveries_max: DELIVERIES_MAX_DEFAULT,
@@ -37,7 +37,7 @@ impl Default for QueueLock {
     }
 }
 
-impl QueueLock {
+impl QueueRules {
     /// Applies the queue's settings. A record keeps the lock that it was acquired with, so a longer one applies only
     /// once the oldest held record has it.
     pub(crate) fn update(&mut self, settings: &[(String, String)], oldest_held: Option<Moment>, now: Moment) {
