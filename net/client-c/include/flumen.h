@@ -3,6 +3,7 @@
 // - A function that returns int returns FLUMEN_OK, FLUMEN_AGAIN or an error code. flumen_last_error() has the message.
 // - The library has no thread and no callbacks. A handle works only during its calls, on one thread at a time.
 // - A call waits no longer than its timeout_ms: 0 never blocks, and -1 waits indefinitely. Other calls never block.
+//   The only exception is described at flumen_worker_poll.
 // - An event loop polls a handle until FLUMEN_AGAIN, and then waits as the handle's wait_info function says.
 // - A pointer argument must be valid during the call, and is not kept. A null pointer gets an error code.
 //   Strings are UTF-8 and end in a zero byte.
@@ -407,6 +408,8 @@ void flumen_subscriber_free(struct flumen_subscriber *subscriber);
 int flumen_worker_new(const struct flumen_config *config, const char *queue, struct flumen_worker **out);
 
 // Acquires the next record, or returns FLUMEN_AGAIN. The worker holds the record until it acknowledges it.
+// In an ordered queue, a job does not start after a pause of over two thirds of queue.lock.ms between calls. If
+// that happens repeatedly, the call waits up to 500 ms for a fresh job, even if timeout_ms is shorter.
 int flumen_worker_poll(struct flumen_worker *worker, int timeout_ms, struct flumen_record *out);
 
 // Starts to acknowledge a record with FLUMEN_ACCEPT, FLUMEN_RELEASE, FLUMEN_REJECT or FLUMEN_PUT_BACK.

@@ -57,6 +57,8 @@ pub unsafe extern "C" fn flumen_worker_new(
 }
 
 /// Acquires the next record, or returns FLUMEN_AGAIN. The worker holds the record until it acknowledges it.
+/// In an ordered queue, a job does not start after a pause of over two thirds of queue.lock.ms between calls. If
+/// that happens repeatedly, the call waits up to 500 ms for a fresh job, even if timeout_ms is shorter.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn flumen_worker_poll(
     worker: *mut flumen_worker,

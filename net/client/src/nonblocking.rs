@@ -1,8 +1,9 @@
 //! The non-blocking API, for a caller with its own event loop. The C library wraps it.
 //!
 //! A handle has no thread, and works only during its calls. A call waits no longer than its `wait`, so with
-//! [`Duration::ZERO`](std::time::Duration::ZERO) it never blocks, not even to resolve a name. Records are
-//! borrowed in both directions. Without TLS and compression, a warm handle allocates nothing per record.
+//! [`Duration::ZERO`](std::time::Duration::ZERO) it never blocks, not even to resolve a name. [`Worker::acquire`]
+//! has the only exception. Records are borrowed in both directions. Without TLS and compression, a warm handle
+//! allocates nothing per record.
 //!
 //! An event loop takes results until there is none. It then waits until the handle's
 //! [descriptor](std::os::fd::AsFd) is readable (level-triggered) or its `timeout` has passed.

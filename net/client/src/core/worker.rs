@@ -147,6 +147,7 @@ pub struct WorkerEngine {
     /// The earliest time at which a record in `acquired` may have reached the socket.
     arrived_at: Moment,
     age_max: Option<Duration>,
+    has_returned_aged: bool,
     late_after: Duration,
     /// How long the latest response may have waited in the socket.
     last_unread_for: Duration,
@@ -183,6 +184,7 @@ impl WorkerEngine {
             buffer_timeout: BUFFER_TIMEOUT,
             arrived_at: Moment::default(),
             age_max: None,
+            has_returned_aged: false,
             late_after: Duration::MAX,
             last_unread_for: Duration::ZERO,
             poll_interval: Duration::ZERO,
@@ -224,10 +226,15 @@ impl WorkerEngine {
         self.age_max.map_or(Duration::MAX, |age_max| age_max / RARE_POLL_FRACTION / 2)
     }
 
-    /// Notes the end of a call. An application that polls rarely and does not wait reads every response late, so the age
-    /// limit and the wait for a confirmation would starve it.
+    /// Notes the end of a call. An application that polls rarely and does not wait reads every response late, so the wait
+    /// for a confirmation would starve it.
     pub(crate) fn note_poll(&mut self, wait: Duration) {
         self.poll_interval = if wait < REACQUIRE_TIME { self.last_unread_for } else { Duration::ZERO };
+    }
+
+    /// Whether a job has been too old to start since the last call.
+    pub(crate) fn take_aged(&mut self) -> bool {
+        std::mem::take(&mut self.has_returned_aged)
     }
 
     /// Notes that the sockets were not read for this long.
@@ -439,8 +446,8 @@ impl WorkerEngine {
             self.buffered_since = None;
             return;
         }
-        let is_aged = self.poll_interval < self.late_after
-            && self.age_max.is_some_and(|age_max| self.arrived_at.until(now) >= age_max);
+        let is_aged = self.age_max.is_some_and(|age_max| self.arrived_at.until(now) >= age_max);
+        self.has_returned_aged |= is_aged;
         if now < self.buffered_since.get_or_insert(now).plus(self.buffer_timeout) && !is_aged {
             return;
         }

@@ -13,6 +13,10 @@ use flumen_wire::Verdict;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
+/// How long a call waits for a fresh job if the application keeps reading its jobs too late to start them. Otherwise it
+/// would never get one.
+const FRESH_JOB_WAIT: Duration = Duration::from_millis(500);
+
 /// The outcome of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -69,6 +73,8 @@ pub struct Worker {
     /// The event loop has yet to learn that the acknowledgements are complete.
     awaits_flush: bool,
     has_started: bool,
+    /// The latest job that has arrived was too old to start.
+    has_missed_job: bool,
 }
 
 impl Worker {
@@ -77,16 +83,24 @@ impl Worker {
         let acquirer = WorkerEngine::new(client.settings.clone(), queue, id, settings)?;
         let acknowledger = Acknowledger::new(client.settings.clone(), queue, id)?;
         let reactor = Reactor::new(client, WorkerEngines { acquirer, acknowledger })?;
-        Ok(Worker { reactor, borrowed: None, awaits_flush: false, has_started: false })
+        Ok(Worker { reactor, borrowed: None, awaits_flush: false, has_started: false, has_missed_job: false })
     }
 
     /// The next record and a lower bound on its delivery count, or `None` after `wait`.
+    ///
+    /// In an ordered queue, a job does not start after a pause of over two thirds of `queue.lock.ms` between calls. If
+    /// that happens repeatedly, the call waits up to 500 ms for a fresh job, even if `wait` is shorter.
     pub fn acquire(&mut self, wait: Duration) -> Result<Option<(&Record, u8)>> {
         self.has_started = true;
         if let Some(record) = self.borrowed.take() {
             self.reactor.engines.acquirer.spare_headers.recycle(record);
         }
-        let acquired = self.reactor.poll(wait, WorkerEngines::start_next);
+        let mut acquired = self.reactor.poll(wait, WorkerEngines::start_next);
+        let is_late = self.reactor.engines.acquirer.take_aged();
+        if acquired.is_none() && is_late && self.has_missed_job && wait < FRESH_JOB_WAIT {
+            acquired = self.reactor.poll(FRESH_JOB_WAIT - wait, WorkerEngines::start_next);
+        }
+        self.has_missed_job = is_late || (self.has_missed_job && acquired.is_none());
         self.reactor.engines.acquirer.note_poll(wait);
         Ok(acquired
             .transpose()?

@@ -134,6 +134,22 @@ fn a_worker_that_polls_once_per_lock_time_without_waiting_gets_jobs() {
 }
 
 #[test]
+fn a_worker_that_polls_once_per_lock_time_never_starts_a_job_that_another_has_finished() {
+    let (_directory, node) = node();
+    let (client, mut late) = worker_with_an_unread_job(&node, 500);
+    let mut other = client.worker("q", WorkerSettings::default()).unwrap();
+    for _ in 0..5 {
+        std::thread::sleep(Duration::from_millis(700));
+        for _ in 0..2 {
+            let job = other.acquire(WAIT).unwrap().unwrap();
+            other.accept(job).unwrap();
+        }
+        assert_eq!(late.acquire(Some(Duration::ZERO)).unwrap().map(|job| job.offset), None);
+        node.produce(&["q", "-K", ":"], "17:new\n17:amend\n");
+    }
+}
+
+#[test]
 fn a_job_that_has_waited_in_its_workers_socket_still_gets_a_whole_lock_time() {
     let (_directory, node) = node();
     let (client, mut late) = worker_with_an_unread_job(&node, 6000);
