@@ -63,6 +63,7 @@ mod record;
 mod security;
 mod servers;
 mod settings;
+mod sibling_registry;
 mod target;
 mod tokio_api;
 mod transaction;

@@ -7,6 +7,7 @@ use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::queue_rules::QueueRules;
 use crate::core::session::{Engine, Notice, Session};
+use crate::core::siblings::{BusyFlag, Siblings};
 use crate::core::worker::{AcquiredRecord, Source};
 use crate::settings::Settings;
 use bytes::Bytes;
@@ -59,13 +60,17 @@ impl PartialEq for LockToken {
 
 impl Eq for LockToken {}
 
+/// A record with a token is held for as long as that exists.
+fn is_held((_, token): &(Lock, Option<Weak<LockToken>>)) -> bool {
+    token.as_ref().is_none_or(|token| token.strong_count() > 0)
+}
+
 #[derive(Debug)]
 pub struct Acknowledger {
     session: Session,
     queue: String,
     /// Reused for each record.
     request: SettleRequest,
-    /// A record with a token is held for as long as that exists.
     held: VecDeque<(Lock, Option<Weak<LockToken>>)>,
     /// The calls whose caller waits for the response, with the span of the offsets that each acknowledges.
     awaited: BTreeMap<CallId, Option<(RaftGroupId, Range<Offset>)>>,
@@ -76,6 +81,7 @@ pub struct Acknowledger {
     /// The acknowledgements without a result, not counting renewals.
     pending: usize,
     first_error: Option<Error>,
+    busy_flag: BusyFlag,
     queue_rules: QueueRules,
     has_requested_lock: bool,
     renewed_at: Moment,
@@ -104,6 +110,7 @@ impl Acknowledger {
             awaited: BTreeMap::new(),
             results: VecDeque::new(),
             first_error: None,
+            busy_flag: BusyFlag::default(),
             queue_rules: QueueRules::default(),
             has_requested_lock: false,
             renewed_at: Moment::default(),
@@ -113,6 +120,12 @@ impl Acknowledger {
             proxy_check_at: Moment::default(),
             direct_since: None,
         })
+    }
+
+    /// Shares the isolation of suspect jobs with the other workers of the process.
+    #[doc(hidden)]
+    pub fn join(&mut self, siblings: Arc<Siblings>) {
+        self.busy_flag = BusyFlag::new(siblings);
     }
 
     /// Renews a lock until the record, or the token that it gets here, is dropped.
@@ -140,6 +153,7 @@ impl Acknowledger {
                 self.session.adopt_proxy(nodes, now);
             }
         }
+        self.busy_flag.set(true);
         if self.held.is_empty() {
             self.renewed_at = now;
         }
@@ -176,8 +190,7 @@ impl Acknowledger {
 
     /// The records that the application holds, or whose acknowledgement has no response yet.
     pub(crate) fn unfinished(&self) -> impl Iterator<Item = (RaftGroupId, Offset)> {
-        let held =
-            self.held.iter().filter(|(_, token)| token.as_ref().is_none_or(|token| token.strong_count() > 0));
+        let held = self.held.iter().filter(|lock| is_held(lock));
         held.map(|(lock, _)| *lock).chain(self.acknowledging()).map(|lock| (lock.raft_group, lock.offset))
     }
 
@@ -189,7 +202,7 @@ impl Acknowledger {
     }
 
     fn forget_dropped(&mut self) {
-        self.held.retain(|(_, token)| token.as_ref().is_none_or(|token| token.strong_count() > 0));
+        self.held.retain(is_held);
     }
 
     /// Starts to acknowledge records of one partition atomically. [`Acknowledger::next_range_result`] has the
@@ -395,6 +408,8 @@ impl Engine for Acknowledger {
             Some(_) => {}
             None => self.session.check_unresponsive(None, now),
         }
+        // The newest lock is the most likely to be held.
+        self.busy_flag.set(self.pending > 0 || self.held.iter().rev().any(is_held));
         self.session.routes().forget_absent();
     }
 

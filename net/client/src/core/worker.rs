@@ -12,6 +12,7 @@ use crate::core::moment::{Moment, earlier};
 use crate::core::queue_rules::QueueRules;
 use crate::core::routes::Lookup;
 use crate::core::session::{Engine, Notice, PROBE_INTERVAL, Session};
+use crate::core::siblings::Siblings;
 use crate::core::subscriber::open;
 use crate::record::Record;
 use crate::security::is_security_refusal;
@@ -80,7 +81,9 @@ pub struct AcquiredRecord {
 
 /// Whether the application may get a buffered result.
 fn is_ready(next: &Result<AcquiredRecord>, isolation: &Isolation) -> bool {
-    !next.as_ref().is_ok_and(|acquired| acquired.confirmation != Confirmation::Done || isolation.withholds())
+    !next
+        .as_ref()
+        .is_ok_and(|acquired| acquired.confirmation != Confirmation::Done || !isolation.allows_start())
 }
 
 /// The way by which a record has reached the worker. Its acknowledgement can take the same one.
@@ -197,6 +200,12 @@ impl WorkerEngine {
             has_started: false,
             turn: 0,
         })
+    }
+
+    /// Shares the isolation of suspect jobs with the other workers of the process.
+    #[doc(hidden)]
+    pub fn join(&mut self, siblings: Arc<Siblings>) {
+        self.isolation.join(siblings);
     }
 
     /// Returns buffered records after `timeout`, if that is sooner than usual. A worker that does not renew their locks

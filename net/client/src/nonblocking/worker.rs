@@ -8,6 +8,7 @@ use crate::core::moment::Moment;
 use crate::core::session::Engine;
 use crate::core::worker::{AcquiredRecord, CLOSE_LINGER, WorkerEngine, WorkerSettings};
 use crate::settings::random;
+use crate::sibling_registry;
 use flumen_model::{Error, Offset, PartitionNumber, Result};
 use flumen_wire::Verdict;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -80,8 +81,9 @@ pub struct Worker {
 impl Worker {
     pub(super) fn new(client: &Client, queue: &str, settings: WorkerSettings) -> Result<Worker> {
         let id = random();
-        let acquirer = WorkerEngine::new(client.settings.clone(), queue, id, settings)?;
-        let acknowledger = Acknowledger::new(client.settings.clone(), queue, id)?;
+        let mut acquirer = WorkerEngine::new(client.settings.clone(), queue, id, settings)?;
+        let mut acknowledger = Acknowledger::new(client.settings.clone(), queue, id)?;
+        sibling_registry::register(&client.target.servers, queue, &mut acquirer, &mut acknowledger);
         let reactor = Reactor::new(client, WorkerEngines { acquirer, acknowledger })?;
         Ok(Worker { reactor, borrowed: None, awaits_flush: false, has_started: false, has_missed_job: false })
     }

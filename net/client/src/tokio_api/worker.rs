@@ -8,6 +8,7 @@ use crate::core::worker::{
 };
 use crate::record::Record;
 use crate::settings::Settings;
+use crate::sibling_registry;
 use crate::target::Target;
 use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
 use flumen_model::node::limits::ALONE_AFTER;
@@ -138,9 +139,11 @@ impl Worker {
     ) -> Result<Worker> {
         // `RandomState` is seeded by the operating system.
         let number = RandomState::new().hash_one(queue);
-        let engine = WorkerEngine::new(settings.clone(), queue, number, own)?;
-        let owner = Owner(Shared::start(target, engine)?);
-        let acknowledger = Owner(Shared::start(target, Acknowledger::new(settings, queue, number)?)?);
+        let mut acquirer = WorkerEngine::new(settings.clone(), queue, number, own)?;
+        let mut acknowledger = Acknowledger::new(settings, queue, number)?;
+        sibling_registry::register(&target.servers, queue, &mut acquirer, &mut acknowledger);
+        let owner = Owner(Shared::start(target, acquirer)?);
+        let acknowledger = Owner(Shared::start(target, acknowledger)?);
         owner.0.lock().waiters.acknowledger = Some(acknowledger.0.clone());
         Ok(Worker { owner, acknowledger, queue: queue.into() })
     }

@@ -200,6 +200,12 @@ fn queue_with_two_retried_jobs(node: &Node, deliveries_max: u8, end: impl Fn(Wor
     client
 }
 
+/// A worker that is like one in another process, because it has another address for the node.
+fn unrelated_worker(node: &Node) -> Worker {
+    let client = Client::new(&format!("localhost:{}", node.addr.port()), Default::default());
+    client.worker("q", WorkerSettings::default()).unwrap()
+}
+
 const BRIEFLY: Option<Duration> = Some(Duration::from_secs(2));
 
 #[test]
@@ -230,7 +236,7 @@ fn the_last_delivery_of_a_job_that_may_crash_its_worker_waits_for_the_workers_ot
     let (_directory, node) = node();
     let client = queue_with_two_retried_jobs(&node, 3, |_, _| {});
     // Another worker holds the suspect job until this one has a new job. Returning it leaves it suspect.
-    let mut other = client.worker("q", WorkerSettings::default()).unwrap();
+    let mut other = unrelated_worker(&node);
     let first = other.acquire(WAIT).unwrap().unwrap();
     other.accept(first).unwrap();
     let suspect = other.acquire(WAIT).unwrap().unwrap();
@@ -251,7 +257,7 @@ fn the_last_delivery_of_a_job_that_may_crash_its_worker_waits_for_the_workers_ot
 fn a_worker_that_polls_rarely_runs_the_last_delivery_of_a_fatal_job_alone() {
     let (_directory, node) = node();
     let client = queue_with_two_retried_jobs(&node, 3, |_, _| {});
-    let mut other = client.worker("q", WorkerSettings::default()).unwrap();
+    let mut other = unrelated_worker(&node);
     let first = other.acquire(WAIT).unwrap().unwrap();
     other.accept(first).unwrap();
     let suspect = other.acquire(WAIT).unwrap().unwrap();
@@ -270,6 +276,48 @@ fn a_worker_that_polls_rarely_runs_the_last_delivery_of_a_fatal_job_alone() {
     worker.accept(new.unwrap()).unwrap();
     assert_eq!((0..60).find_map(|_| poll(&mut worker)).unwrap().offset.0, 1);
     drop(worker);
+    until("the dead letter", || {
+        node.run(&["consume", "dlq.q", "--from", "start", "--to-end"]).stdout == b"b\n"
+    });
+}
+
+/// Polls a worker for this long, while another keeps its locks.
+fn poll_beside(worker: &mut Worker, other: &mut Worker, wait: Option<Duration>) -> Option<Job> {
+    let step = Duration::from_millis(100);
+    (0..wait.unwrap().div_duration_f32(step) as u32).find_map(|_| {
+        other.keep_alive();
+        worker.acquire(Some(step)).unwrap()
+    })
+}
+
+#[test]
+fn the_workers_of_one_process_start_no_job_beside_the_last_delivery_of_one_that_may_crash_it() {
+    let (_directory, node) = node();
+    let client = queue_with_two_retried_jobs(&node, 3, |_, _| {});
+    let [mut one, mut sibling] = [(); 2].map(|()| client.worker("q", WorkerSettings::default()).unwrap());
+    let suspect = one.acquire(WAIT).unwrap().unwrap();
+    node.produce(&["q", "-K", ":"], "19:c\n");
+    assert!(poll_beside(&mut sibling, &mut one, BRIEFLY).is_none());
+    one.accept(suspect).unwrap();
+    assert!(sibling.acquire(WAIT).unwrap().is_some());
+}
+
+#[test]
+fn the_last_delivery_of_a_fatal_job_waits_for_the_jobs_of_the_other_workers_in_its_process() {
+    let (_directory, node) = node();
+    let client = queue_with_two_retried_jobs(&node, 3, |_, _| {});
+    let mut other = unrelated_worker(&node);
+    let first = other.acquire(WAIT).unwrap().unwrap();
+    other.accept(first).unwrap();
+    let suspect = other.acquire(WAIT).unwrap().unwrap();
+    node.produce(&["q", "-K", ":"], "19:c\n");
+    let [mut one, mut sibling] = [(); 2].map(|()| client.worker("q", WorkerSettings::default()).unwrap());
+    let new = poll_beside(&mut sibling, &mut other, WAIT).unwrap();
+    other.put_back(suspect).unwrap();
+    assert!(poll_beside(&mut one, &mut sibling, BRIEFLY).is_none());
+    sibling.accept(new).unwrap();
+    assert_eq!(one.acquire(WAIT).unwrap().unwrap().delivery_count(), 3);
+    drop(one);
     until("the dead letter", || {
         node.run(&["consume", "dlq.q", "--from", "start", "--to-end"]).stdout == b"b\n"
     });

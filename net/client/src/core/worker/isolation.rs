@@ -1,6 +1,7 @@
 //! The isolation of an ordered queue's suspect jobs: those from their third delivery on whose previous one ended without
 //! an acknowledgement. A crash costs every job in the worker a delivery, and the key of a dead letter continues. So no
 //! job starts while a suspect one runs, and a suspect job's last delivery waits until the worker has no other.
+//! For that delivery, the same applies to the worker's siblings in the process.
 //!
 //! Both waits are bounded. If the job then runs beside others, the leader repeats its last delivery after a crash.
 
@@ -8,7 +9,9 @@ use super::AcquiredRecord;
 use crate::core::acknowledger::Acknowledger;
 use crate::core::calls::CallId;
 use crate::core::moment::Moment;
+use crate::core::siblings::{Claim, Siblings};
 use flumen_model::{Offset, RaftGroupId};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The application may need more records before it acknowledges any, so it gets them after this time.
@@ -17,6 +20,8 @@ const WITHHOLD_MAX: Duration = Duration::from_secs(30);
 const DOUBLINGS_MAX: u8 = 11;
 /// How long the worker waits for a suspect job that it has returned. Another worker may have it.
 const REACQUIRE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the siblings wait for a last delivery to start.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the worker checks whether the application has finished its jobs.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -34,9 +39,14 @@ enum State {
         raft_group: RaftGroupId,
         until: Moment,
     },
+    /// A last delivery waits for its confirmation.
+    Starting {
+        until: Moment,
+    },
     Running {
         raft_group: RaftGroupId,
         offset: Offset,
+        is_last: bool,
         until: Moment,
     },
     /// This call reports that the job no longer runs alone.
@@ -52,10 +62,19 @@ pub(super) struct Isolation {
     state: State,
     /// The worker holds the running suspect job, or without one any job.
     is_busy: bool,
+    siblings: Arc<Siblings>,
+    /// A sibling may have ended it.
+    own_claim: Option<Claim>,
+    /// A sibling's claim, and when the worker stops waiting for it.
+    awaited_claim: Option<(Claim, Moment)>,
     now: Moment,
 }
 
 impl Isolation {
+    pub(super) fn join(&mut self, siblings: Arc<Siblings>) {
+        self.siblings = siblings;
+    }
+
     /// Notes the jobs that the worker holds.
     pub(super) fn observe(&mut self, acknowledger: &Acknowledger) {
         let mut held = acknowledger.unfinished();
@@ -65,24 +84,59 @@ impl Isolation {
         };
     }
 
-    pub(super) fn advance(&mut self, now: Moment, poll_interval: Duration) {
-        self.now = now;
-        self.state = match self.state {
-            State::Draining { raft_group, until } if !self.is_busy || now >= until => {
-                State::Reacquiring { raft_group, until: now.plus(REACQUIRE_TIMEOUT + 2 * poll_interval) }
-            }
-            State::Reacquiring { until, .. } if now >= until => State::Off,
-            State::Running { .. } if !self.is_busy => State::Off,
-            state => state,
-        };
+    fn is_process_busy(&self) -> bool {
+        self.is_busy || self.siblings.is_any_busy()
     }
 
-    /// The running suspect job, if it has kept the others waiting for too long.
-    pub(super) fn overdue_job(&self) -> Option<(RaftGroupId, Offset)> {
-        match self.state {
-            State::Running { raft_group, offset, until } if self.now >= until => Some((raft_group, offset)),
-            _ => None,
+    fn has_claim(&self) -> bool {
+        self.own_claim.is_some() && self.siblings.claim() == self.own_claim
+    }
+
+    fn claim_of_sibling(&self) -> Option<Claim> {
+        self.siblings.claim().filter(|claim| Some(*claim) != self.own_claim)
+    }
+
+    /// Makes or restarts the worker's claim, unless a sibling has one.
+    fn try_claim(&mut self, job: &AcquiredRecord) -> bool {
+        self.own_claim = self.siblings.try_claim(self.own_claim, withhold_time(job));
+        self.own_claim.is_some()
+    }
+
+    fn end(&mut self) {
+        self.state = State::Off;
+        if let Some(claim) = self.own_claim.take() {
+            self.siblings.end(claim);
         }
+    }
+
+    pub(super) fn advance(&mut self, now: Moment, poll_interval: Duration) {
+        self.now = now;
+        match self.state {
+            State::Draining { raft_group, until } if !self.is_process_busy() || now >= until => {
+                self.state =
+                    State::Reacquiring { raft_group, until: now.plus(REACQUIRE_TIMEOUT + 2 * poll_interval) }
+            }
+            State::Reacquiring { until, .. } | State::Starting { until } if now >= until => self.end(),
+            State::Running { .. } if !self.is_busy => self.end(),
+            _ => {}
+        }
+    }
+
+    /// Notes a sibling's claim, and ends one that has kept the application waiting for too long.
+    pub(super) fn wait_for_siblings(&mut self, is_wanted: bool) {
+        self.awaited_claim = self.claim_of_sibling().map(|claim| {
+            let known = self.awaited_claim.filter(|(known, _)| *known == claim);
+            known.unwrap_or((claim, self.now.plus(claim.timeout())))
+        });
+        if let Some((claim, _)) = self.awaited_claim.take_if(|(_, until)| is_wanted && self.now >= *until) {
+            self.siblings.end(claim);
+        }
+    }
+
+    /// The running suspect job, if it has kept the application waiting for too long, or a sibling has stopped waiting.
+    pub(super) fn job_to_share(&self, is_wanted: bool) -> Option<(RaftGroupId, Offset)> {
+        let State::Running { raft_group, offset, is_last, until } = self.state else { return None };
+        ((is_wanted && self.now >= until) || (is_last && !self.has_claim())).then_some((raft_group, offset))
     }
 
     pub(super) fn end_after(&mut self, call: CallId) {
@@ -91,7 +145,7 @@ impl Isolation {
 
     pub(super) fn note_completed(&mut self, completed: CallId) {
         if matches!(self.state, State::Ending(call) if call == completed) {
-            self.state = State::Off;
+            self.end();
         }
     }
 
@@ -99,9 +153,15 @@ impl Isolation {
         !matches!(self.state, State::Off)
     }
 
-    /// Whether the application must get no record.
+    /// Whether the application must get no record, as of the last step.
     pub(super) fn withholds(&self) -> bool {
-        matches!(self.state, State::Draining { .. } | State::Running { .. } | State::Ending(_))
+        self.awaited_claim.is_some()
+            || matches!(self.state, State::Draining { .. } | State::Running { .. } | State::Ending(_))
+    }
+
+    /// Whether the application may get a record now.
+    pub(super) fn allows_start(&self) -> bool {
+        !self.withholds() && self.claim_of_sibling().is_none()
     }
 
     /// Whether the worker may request records from a partition.
@@ -109,32 +169,49 @@ impl Isolation {
         !matches!(self.state, State::Reacquiring { raft_group, .. } if raft_group != partition)
     }
 
-    /// Whether a job may start beside those that the worker holds. Otherwise the worker finishes those first.
+    /// Whether a job may start beside those that the process holds. Otherwise the process finishes those first.
     pub(super) fn admit(&mut self, job: &AcquiredRecord) -> bool {
-        if job.repeats_of_last_delivery().is_some() && self.is_busy && !self.is_active() {
-            self.state =
-                State::Draining { raft_group: job.raft_group, until: self.now.plus(withhold_time(job)) };
+        if self.allows_start() && job.repeats_of_last_delivery().is_some() && self.try_claim(job) {
+            let has_drained = matches!(self.state, State::Reacquiring { .. });
+            self.state = if self.is_process_busy() && !has_drained {
+                State::Draining { raft_group: job.raft_group, until: self.now.plus(withhold_time(job)) }
+            } else {
+                State::Starting { until: self.now.plus(START_TIMEOUT) }
+            };
         }
-        !self.withholds()
+        self.allows_start()
     }
 
-    /// Whether a job that starts now would be the application's only one until the isolation ends.
+    /// Whether a job that starts now would be the process's only one until the isolation ends.
     pub(super) fn would_run_alone(&self, job: &AcquiredRecord) -> bool {
-        job.needs_isolation() && !self.is_busy
+        job.repeats_of_last_delivery().is_some() && self.has_claim() && !self.is_process_busy()
     }
 
     /// Notes that the application has got a job.
     pub(super) fn note_start(&mut self, job: &AcquiredRecord) {
         self.is_busy = true;
-        self.state = if job.needs_isolation() {
+        // The sibling has made it just after this worker's check, and must learn that its job is not alone.
+        if let Some(claim) = self.claim_of_sibling() {
+            self.siblings.end(claim);
+        }
+        let is_last = job.repeats_of_last_delivery().is_some();
+        if !is_last {
+            self.end();
+        }
+        if job.needs_isolation() {
             let until = self.now.plus(withhold_time(job));
-            State::Running { raft_group: job.raft_group, offset: job.record.offset, until }
-        } else {
-            State::Off
-        };
+            self.state =
+                State::Running { raft_group: job.raft_group, offset: job.record.offset, is_last, until };
+        }
     }
 
     pub(super) fn deadline(&self) -> Option<Moment> {
-        self.is_active().then(|| self.now.plus(CHECK_INTERVAL))
+        (self.is_active() || self.awaited_claim.is_some()).then(|| self.now.plus(CHECK_INTERVAL))
+    }
+}
+
+impl Drop for Isolation {
+    fn drop(&mut self) {
+        self.end();
     }
 }

@@ -12,6 +12,7 @@ use flumen_io::IoBackend;
 use flumen_model::Offset;
 use flumen_wire::{AlterTopicRequest, Settlement, Verdict};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -170,5 +171,31 @@ fn a_last_delivery_beside_a_job_that_does_not_end_makes_no_dead_letter() {
         let mut next = Pool::start(&nodes, 5);
         next.poll(5 * SECOND, 1).await;
         assert_eq!((next.jobs[0].record.offset, next.jobs[0].deliveries), (Offset(0), 4));
+    });
+}
+
+#[test]
+fn a_long_last_delivery_makes_no_dead_letter_once_a_sibling_has_stopped_waiting_for_it() {
+    on_three(0, |nodes| async move {
+        create_queue(&nodes).await;
+        crash_twice(&nodes).await;
+        let (mut one, mut sibling, siblings) =
+            (Pool::start(&nodes, 3), Pool::start(&nodes, 4), Arc::default());
+        for pool in [&one, &sibling] {
+            pool.acquirer.act(|engine, _| engine.join(Arc::clone(&siblings)));
+            pool.acknowledger.act(|engine, _| engine.join(Arc::clone(&siblings)));
+        }
+        one.poll(5 * SECOND, 1).await;
+        produce(&nodes).await;
+        sibling.poll(25 * SECOND, 1).await;
+        assert_eq!(sibling.held(), []);
+        sibling.poll(10 * SECOND, 1).await;
+        assert_eq!((one.held(), sibling.held()), (vec![(0, 3)], vec![(1, 1)]));
+        one.crash().await;
+        sibling.crash().await;
+
+        let mut next = Pool::start(&nodes, 5);
+        next.poll(5 * SECOND, 1).await;
+        assert_eq!(next.held(), [(0, 4)]);
     });
 }
