@@ -223,6 +223,11 @@ impl WorkerEngine {
         self.isolation.observe(acknowledger);
     }
 
+    /// Lets the siblings continue after a suspect job, even if the application makes no further call.
+    pub(crate) fn end_finished_isolation(&mut self, acknowledger: &Acknowledger) {
+        self.isolation.end_if_finished(acknowledger);
+    }
+
     /// Whether the next step depends on [`WorkerEngine::observe`].
     pub(crate) fn awaits_observation(&self) -> bool {
         let is_starting = |first: &AcquiredRecord| first.confirmation != Confirmation::Done;

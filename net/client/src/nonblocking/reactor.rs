@@ -35,6 +35,9 @@ pub(crate) trait Engines {
     /// Passes one engine's state to another.
     fn before_step(&mut self) {}
 
+    /// The same for state that must not wait for the next call.
+    fn after_step(&mut self) {}
+
     /// Notes that the data which was just read may have waited this long in its socket.
     fn note_pause(&mut self, _: Duration) {}
 }
@@ -308,6 +311,7 @@ impl<E: Engines> Reactor<E> {
                 self.engines.engine(index).step(now);
                 self.open_and_close(index, now);
             }
+            self.engines.after_step();
             if !self.write(now) {
                 return;
             }

@@ -60,6 +60,10 @@ impl Engines for WorkerEngines {
         self.acquirer.observe(&self.acknowledger);
     }
 
+    fn after_step(&mut self) {
+        self.acquirer.end_finished_isolation(&self.acknowledger);
+    }
+
     fn note_pause(&mut self, pause: Duration) {
         self.acquirer.note_pause(pause);
     }

@@ -84,6 +84,15 @@ impl Isolation {
         };
     }
 
+    /// Ends the isolation of a job that is finished.
+    pub(super) fn end_if_finished(&mut self, acknowledger: &Acknowledger) {
+        if let State::Running { raft_group, offset, .. } = self.state
+            && acknowledger.unfinished().all(|job| job != (raft_group, offset))
+        {
+            self.end();
+        }
+    }
+
     fn is_process_busy(&self) -> bool {
         self.is_busy || self.siblings.is_any_busy()
     }
