@@ -18,8 +18,8 @@ use crate::record::Record;
 use crate::security::is_security_refusal;
 use crate::settings::Settings;
 use bytes::Bytes;
-use confirmation::Confirmation;
 pub(crate) use confirmation::History;
+use confirmation::{Confirmation, Handover};
 use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::node::FEATURE_CONFIRMED_STARTS;
@@ -157,6 +157,7 @@ pub struct WorkerEngine {
     /// That time, if the application's calls are too short to acquire a record; otherwise zero.
     poll_interval: Duration,
     assumed_history: History,
+    handover: Handover,
     isolation: Isolation,
     refresh_at: Moment,
     /// No request is sent before this time.
@@ -192,6 +193,7 @@ impl WorkerEngine {
             last_unread_for: Duration::ZERO,
             poll_interval: Duration::ZERO,
             assumed_history: History::assumed(&QueueRules::default()),
+            handover: Handover::Awaited,
             isolation: Isolation::default(),
             refresh_at: Moment::default().plus(REFRESH_INTERVAL),
             retry_at: Moment::default(),
@@ -292,7 +294,7 @@ impl WorkerEngine {
     pub(crate) fn next(&mut self) -> Option<Result<AcquiredRecord>> {
         let next = self.acquired.pop_front_if(|next| is_ready(next, &self.isolation));
         if let Some(Ok(job)) = &next {
-            self.isolation.note_start(job);
+            self.note_handover(job);
         }
         self.is_wanted = next.is_none();
         if self.acquired.is_empty() {
@@ -626,6 +628,7 @@ impl Engine for WorkerEngine {
                 _ => {}
             }
         }
+        self.report_handover(now);
         self.advance_isolation(now);
         self.return_unfetched(now);
         self.confirm_next(now);

@@ -87,6 +87,7 @@ impl Worker {
         let id = random();
         let mut acquirer = WorkerEngine::new(client.settings.clone(), queue, id, settings)?;
         let mut acknowledger = Acknowledger::new(client.settings.clone(), queue, id)?;
+        acquirer.expect_polls();
         sibling_registry::register(&client.target.servers, queue, &mut acquirer, &mut acknowledger);
         let reactor = Reactor::new(client, WorkerEngines { acquirer, acknowledger })?;
         Ok(Worker { reactor, borrowed: None, awaits_flush: false, has_started: false, has_missed_job: false })
@@ -105,6 +106,9 @@ impl Worker {
         let is_late = self.reactor.engines.acquirer.take_aged();
         if acquired.is_none() && is_late && self.has_missed_job && wait < FRESH_JOB_WAIT {
             acquired = self.reactor.poll(FRESH_JOB_WAIT - wait, WorkerEngines::start_next);
+        }
+        if self.reactor.engines.acquirer.has_unreported_handover() {
+            self.reactor.update(|_, _| ());
         }
         self.has_missed_job = is_late || (self.has_missed_job && acquired.is_none());
         self.reactor.engines.acquirer.note_poll(wait);

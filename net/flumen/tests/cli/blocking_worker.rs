@@ -299,7 +299,26 @@ fn the_workers_of_one_process_start_no_job_beside_the_last_delivery_of_one_that_
     node.produce(&["q", "-K", ":"], "19:c\n");
     assert!(poll_beside(&mut sibling, &mut one, BRIEFLY).is_none());
     one.accept(suspect).unwrap();
-    assert!(sibling.acquire(WAIT).unwrap().is_some());
+    // The other worker makes no further call, and its claim would last 30 s.
+    assert!(sibling.acquire(Some(Duration::from_secs(15))).unwrap().is_some());
+}
+
+#[test]
+fn a_last_delivery_that_the_application_has_not_got_makes_no_dead_letter() {
+    let (_directory, node) = node();
+    let client = queue_with_two_retried_jobs(&node, 3, |_, _| {});
+    until("the locks expire", || !node.ok(&["queue", "jobs", "q"]).contains("running"));
+    let mut paused = client.worker("q", WorkerSettings::default()).unwrap();
+    assert!(paused.acquire(Some(Duration::ZERO)).unwrap().is_none());
+    for _ in 0..25 {
+        std::thread::sleep(Duration::from_millis(10));
+        paused.keep_alive();
+    }
+    let mut other = unrelated_worker(&node);
+    for _ in 0..2 {
+        let job = other.acquire(Some(Duration::from_secs(15))).unwrap().unwrap();
+        other.accept(job).unwrap();
+    }
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! The start of a record that is delivered alone. It may be crashing its workers, or may have waited behind one that
 //! does. The worker first learns how its previous delivery ended. This delivery counts only after a confirmation, which
 //! the worker sends just before the application gets the record.
+//!
+//! An application that polls may pause before it takes a confirmed record. So its worker reports that a job runs alone
+//! only as it hands the job over.
 
 use super::{AcquiredRecord, RARE_POLL_FRACTION, WorkerEngine};
 use crate::core::calls::CallId;
@@ -81,7 +84,44 @@ impl Confirmation {
     }
 }
 
+/// How the application takes a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Handover {
+    /// It takes the record as soon as that is ready.
+    Awaited,
+    /// It takes the record in one of its calls.
+    Polled,
+    /// It has just taken this record in such a call, and the leader has yet to learn that.
+    Unreported { raft_group: RaftGroupId, offset: Offset, is_alone: bool },
+}
+
 impl WorkerEngine {
+    /// Notes that the application takes records only during its calls.
+    pub(crate) fn expect_polls(&mut self) {
+        self.handover = Handover::Polled;
+    }
+
+    pub(super) fn note_handover(&mut self, job: &AcquiredRecord) {
+        if self.handover != Handover::Awaited && job.history.is_some() {
+            let is_alone = self.isolation.would_run_alone(job);
+            self.handover =
+                Handover::Unreported { raft_group: job.raft_group, offset: job.record.offset, is_alone };
+        }
+        self.isolation.note_start(job);
+    }
+
+    /// Whether another step must follow before the application runs its record.
+    pub(crate) fn has_unreported_handover(&self) -> bool {
+        matches!(self.handover, Handover::Unreported { .. })
+    }
+
+    pub(super) fn report_handover(&mut self, now: Moment) {
+        if let Handover::Unreported { raft_group, offset, is_alone } = self.handover {
+            self.handover = Handover::Polled;
+            self.confirm(raft_group, offset, is_alone, now);
+        }
+    }
+
     /// Such an application would starve if a record had to wait for responses.
     fn polls_rarely(&self) -> bool {
         self.poll_interval >= self.late_after / RARE_POLL_FRACTION
@@ -124,8 +164,12 @@ impl WorkerEngine {
                 Confirmation::Describing { call, until }
             }
             Confirmation::Described if self.isolation.admit(next) => {
-                let call = self.confirm(raft_group, offset, self.isolation.would_run_alone(next), now);
-                if self.polls_rarely() { Confirmation::Done } else { Confirmation::Sent { call, until } }
+                if self.polls_rarely() {
+                    Confirmation::Done
+                } else {
+                    let is_alone = self.handover == Handover::Awaited && self.isolation.would_run_alone(next);
+                    Confirmation::Sent { call: self.confirm(raft_group, offset, is_alone, now), until }
+                }
             }
             _ => return,
         };
