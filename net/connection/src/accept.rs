@@ -9,9 +9,15 @@ use std::time::Duration;
 
 /// The pause after a failed accept, for example when the process is out of descriptors.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The loop yields after this many connections, each of which takes the core for about 30 µs. After an outage
+/// The loop pauses after a batch of connections, each of which takes the core for about 30 µs. After an outage
 /// thousands are waiting, and this core also sends acks and heartbeats.
-const ACCEPTS_PER_YIELD: u64 = 8;
+const BATCH_MIN: u128 = 8;
+const BATCH_MAX: u128 = 512;
+/// A batch has one connection for each such part of the previous pause, so it takes about a tenth of a saturated core.
+const PAUSE_PER_ACCEPT: Duration = Duration::from_micros(300);
+/// A yield would wait behind those of all busy connections. Clients would time out in the backlog and connect again, so
+/// a saturated core would only ever accept closed sockets.
+const PAUSE: Duration = Duration::from_micros(10);
 
 /// A limit on open connections. Listeners that share a counter share the limit.
 pub struct ConnectionLimit<'a> {
@@ -69,16 +75,18 @@ pub async fn accept<B: IoBackend>(
     on_error: impl Fn(&io::Error),
 ) {
     let mut is_failing = false;
-    let mut accepted: u64 = 0;
+    let mut left_in_batch = BATCH_MIN;
     while !is_closing() {
         match listener.accept().await {
             Ok(stream) => {
                 is_failing = false;
                 let permit = limit.try_acquire(stream.peer_addr().ip().to_canonical());
                 on_accept(stream, permit);
-                accepted += 1;
-                if accepted.is_multiple_of(ACCEPTS_PER_YIELD) {
-                    backend.yield_now().await;
+                left_in_batch -= 1;
+                if left_in_batch == 0 {
+                    let paused_at = backend.now();
+                    backend.sleep(PAUSE).await;
+                    left_in_batch = batch_after(backend.now().since(paused_at));
                 }
             }
             Err(_) if is_closing() => break,
@@ -90,6 +98,11 @@ pub async fn accept<B: IoBackend>(
             }
         }
     }
+}
+
+/// A pause lasts until the core's other ready tasks have run.
+fn batch_after(pause: Duration) -> u128 {
+    (pause.as_micros() / PAUSE_PER_ACCEPT.as_micros()).clamp(BATCH_MIN, BATCH_MAX)
 }
 
 #[cfg(test)]
@@ -141,12 +154,42 @@ mod tests {
                 while seen < WAITING {
                     assert!(accepted.get() - seen <= 16, "{} accepts in a row", accepted.get() - seen);
                     seen = accepted.get();
-                    backend.yield_now().await;
+                    backend.sleep(PAUSE / 2).await;
                 }
             };
             join2(accepting, other_task).await;
         };
         MemMachine::new(MemWorld::new(), 1).run(vec![main]).unwrap();
+    }
+
+    #[test]
+    fn connections_are_accepted_while_many_tasks_have_yielded() {
+        use flumen_io::Machine;
+        use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
+        use std::cell::Cell;
+        const WAITING: usize = 100;
+        let world = MemWorld::new();
+        world.set_yield_time(Duration::from_secs(1));
+        let main = async |backend: MemBackend| {
+            let address = "127.0.0.1:9092".parse().unwrap();
+            let listener = backend.listen(address).await.unwrap();
+            let mut clients = Vec::new();
+            for _ in 0..WAITING {
+                clients.push(backend.connect(address).await.unwrap());
+            }
+            let (began, accepted) = (backend.now(), Cell::new(0));
+            let limit = ConnectionLimit::new(Arc::default(), &|_| WAITING);
+            let on_accept = |_, _| accepted.set(accepted.get() + 1);
+            accept(&backend, &listener, limit, || accepted.get() == WAITING, on_accept, |_| {}).await;
+            let time = backend.now().since(began);
+            assert!(time < Duration::from_secs(1), "{time:?}");
+        };
+        MemMachine::new(world, 1).run(vec![main]).unwrap();
+    }
+
+    #[test]
+    fn a_core_that_resumes_the_loop_late_gets_a_larger_batch() {
+        assert_eq!([0, 2, 30, 5000].map(|ms| batch_after(Duration::from_millis(ms))), [8, 8, 100, 512]);
     }
 
     #[test]
