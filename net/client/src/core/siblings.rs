@@ -13,7 +13,7 @@ const NO_CLAIM: u64 = 0;
 pub(crate) struct Claim(u64);
 
 impl Claim {
-    /// How long the other workers respect it.
+    /// How long the other workers wait before they mark it as overdue.
     pub(crate) fn timeout(self) -> Duration {
         Duration::from_secs(self.0 & u64::from(u32::MAX))
     }
@@ -24,6 +24,8 @@ impl Claim {
 pub struct Siblings {
     busy_workers: AtomicUsize,
     claim: AtomicU64,
+    /// The latest claim that another worker has waited for until its timeout.
+    overdue_claim: AtomicU64,
     next_serial: AtomicU64,
 }
 
@@ -42,6 +44,15 @@ impl Siblings {
         let new = self.next_serial.fetch_add(1, SeqCst) << u32::BITS | seconds;
         let replace = |old: u64| (old == NO_CLAIM || Some(Claim(old)) == own).then_some(new);
         self.claim.try_update(SeqCst, SeqCst, replace).ok().map(|_| Claim(new))
+    }
+
+    /// Requests that the claim's worker end it.
+    pub(crate) fn mark_overdue(&self, claim: Claim) {
+        self.overdue_claim.store(claim.0, SeqCst);
+    }
+
+    pub(crate) fn is_overdue(&self, claim: Claim) -> bool {
+        self.overdue_claim.load(SeqCst) == claim.0
     }
 
     /// Does nothing if the claim has ended already.

@@ -151,6 +151,7 @@ pub struct WorkerEngine {
     arrived_at: Moment,
     age_max: Option<Duration>,
     has_returned_aged: bool,
+    lock: Duration,
     late_after: Duration,
     /// How long the latest response may have waited in the socket.
     last_unread_for: Duration,
@@ -189,6 +190,7 @@ impl WorkerEngine {
             arrived_at: Moment::default(),
             age_max: None,
             has_returned_aged: false,
+            lock: QueueRules::default().duration(),
             late_after: Duration::MAX,
             last_unread_for: Duration::ZERO,
             poll_interval: Duration::ZERO,
@@ -221,6 +223,7 @@ impl WorkerEngine {
     pub fn observe(&mut self, acknowledger: &Acknowledger) {
         let rules = acknowledger.queue_rules();
         (self.age_max, self.late_after) = (rules.job_age_max(), rules.late_after());
+        self.lock = rules.duration();
         self.assumed_history = History::assumed(rules);
         self.isolation.observe(acknowledger);
     }

@@ -35,7 +35,7 @@ pub(crate) trait Engines {
     /// Passes one engine's state to another.
     fn before_step(&mut self) {}
 
-    /// The same for state that must not wait for the next call.
+    /// Passes on what a step has changed, if that must not wait for the application's next call.
     fn after_step(&mut self) {}
 
     /// Notes that the data which was just read may have waited this long in its socket.

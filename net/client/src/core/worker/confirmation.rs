@@ -69,7 +69,7 @@ pub(super) enum Confirmation {
         call: CallId,
         until: Moment,
     },
-    /// It is complete, or the record needs none.
+    /// It is complete, follows at the handover, or the record needs none.
     Done,
 }
 
@@ -145,8 +145,8 @@ impl WorkerEngine {
     /// Ends an isolation that is over. The leader must first learn that its job no longer runs alone.
     pub(super) fn advance_isolation(&mut self, now: Moment) {
         self.isolation.advance(now, self.poll_interval);
-        self.isolation.wait_for_siblings(self.is_wanted);
-        if let Some((raft_group, offset)) = self.isolation.job_to_share(self.is_wanted) {
+        self.isolation.wait_for_siblings(self.is_wanted, self.lock);
+        if let Some((raft_group, offset)) = self.isolation.overdue_job(self.is_wanted) {
             let call = self.confirm(raft_group, offset, false, now);
             self.isolation.end_after(call);
         }

@@ -1,7 +1,7 @@
 //! The isolation of an ordered queue's suspect jobs: those from their third delivery on whose previous one ended without
 //! an acknowledgement. A crash costs every job in the worker a delivery, and the key of a dead letter continues. So no
 //! job starts while a suspect one runs, and a suspect job's last delivery waits until the worker has no other.
-//! For that delivery, the same applies to the worker's siblings in the process.
+//! For that delivery, the same applies to the worker's siblings: the process's other workers of the queue.
 //!
 //! Both waits are bounded. If the job then runs beside others, the leader repeats its last delivery after a crash.
 
@@ -57,6 +57,15 @@ fn withhold_time(job: &AcquiredRecord) -> Duration {
     WITHHOLD_MAX * (1 << job.repeats_of_last_delivery().unwrap_or(0).min(DOUBLINGS_MAX))
 }
 
+/// A sibling's claim that keeps this worker from starting jobs.
+#[derive(Clone, Copy, Debug)]
+struct AwaitedClaim {
+    claim: Claim,
+    until: Moment,
+    /// The worker has marked it as overdue, and waits for the sibling to end it.
+    is_marked: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Isolation {
     state: State,
@@ -65,8 +74,7 @@ pub(super) struct Isolation {
     siblings: Arc<Siblings>,
     /// A sibling may have ended it.
     own_claim: Option<Claim>,
-    /// A sibling's claim, and when the worker stops waiting for it.
-    awaited_claim: Option<(Claim, Moment)>,
+    awaited_claim: Option<AwaitedClaim>,
     now: Moment,
 }
 
@@ -131,21 +139,33 @@ impl Isolation {
         }
     }
 
-    /// Notes a sibling's claim, and ends one that has kept the application waiting for too long.
-    pub(super) fn wait_for_siblings(&mut self, is_wanted: bool) {
+    /// Notes a sibling's claim. Only that sibling can tell the leader that its job no longer runs alone, so this worker
+    /// ends the claim itself only if the sibling has made no call for a lock time, and has lost the job.
+    pub(super) fn wait_for_siblings(&mut self, is_wanted: bool, lock: Duration) {
         self.awaited_claim = self.claim_of_sibling().map(|claim| {
-            let known = self.awaited_claim.filter(|(known, _)| *known == claim);
-            known.unwrap_or((claim, self.now.plus(claim.timeout())))
+            let known = self.awaited_claim.filter(|known| known.claim == claim);
+            known.unwrap_or(AwaitedClaim { claim, until: self.now.plus(claim.timeout()), is_marked: false })
         });
-        if let Some((claim, _)) = self.awaited_claim.take_if(|(_, until)| is_wanted && self.now >= *until) {
-            self.siblings.end(claim);
+        let Some(awaited) = self.awaited_claim.filter(|awaited| is_wanted && self.now >= awaited.until)
+        else {
+            return;
+        };
+        if awaited.is_marked {
+            self.siblings.end(awaited.claim);
+            self.awaited_claim = None;
+        } else {
+            self.siblings.mark_overdue(awaited.claim);
+            self.awaited_claim =
+                Some(AwaitedClaim { until: self.now.plus(lock), is_marked: true, ..awaited });
         }
     }
 
-    /// The running suspect job, if it has kept the application waiting for too long, or a sibling has stopped waiting.
-    pub(super) fn job_to_share(&self, is_wanted: bool) -> Option<(RaftGroupId, Offset)> {
+    /// The running suspect job, if it has kept this worker's application or a sibling waiting for too long.
+    pub(super) fn overdue_job(&self, is_wanted: bool) -> Option<(RaftGroupId, Offset)> {
         let State::Running { raft_group, offset, is_last, until } = self.state else { return None };
-        ((is_wanted && self.now >= until) || (is_last && !self.has_claim())).then_some((raft_group, offset))
+        let siblings_wait =
+            self.has_claim() && self.own_claim.is_some_and(|own| !self.siblings.is_overdue(own));
+        ((is_wanted && self.now >= until) || (is_last && !siblings_wait)).then_some((raft_group, offset))
     }
 
     pub(super) fn end_after(&mut self, call: CallId) {
@@ -158,8 +178,9 @@ impl Isolation {
         }
     }
 
+    /// Whether this worker isolates a job, or waits for a sibling that does.
     pub(super) fn is_active(&self) -> bool {
-        !matches!(self.state, State::Off)
+        !matches!(self.state, State::Off) || self.awaited_claim.is_some()
     }
 
     /// Whether the application must get no record, as of the last step.
@@ -199,7 +220,7 @@ impl Isolation {
     /// Notes that the application has got a job.
     pub(super) fn note_start(&mut self, job: &AcquiredRecord) {
         self.is_busy = true;
-        // The sibling has made it just after this worker's check, and must learn that its job is not alone.
+        // A sibling can make a claim just after this worker's check. Ending it tells the sibling that its job is not alone.
         if let Some(claim) = self.claim_of_sibling() {
             self.siblings.end(claim);
         }
@@ -215,7 +236,7 @@ impl Isolation {
     }
 
     pub(super) fn deadline(&self) -> Option<Moment> {
-        (self.is_active() || self.awaited_claim.is_some()).then(|| self.now.plus(CHECK_INTERVAL))
+        self.is_active().then(|| self.now.plus(CHECK_INTERVAL))
     }
 }
 

@@ -78,3 +78,36 @@ fn an_application_that_polls_once_per_second_gets_a_confirmed_record() {
     worker.work(at(1));
     assert!(worker.next().is_some());
 }
+
+/// A worker that runs a job's last delivery alone since time zero, and a sibling that waits for a record.
+fn isolating_worker_and_sibling() -> (WorkerEngine, WorkerEngine) {
+    let ([mut worker, mut sibling], siblings) =
+        ([(); 2].map(|()| waiting_worker()), Arc::<Siblings>::default());
+    worker.join(siblings.clone());
+    sibling.join(siblings);
+    worker.unpack(&response(&[1], 3), PLACE, at(0)).unwrap();
+    let job = worker.acquired[0].as_mut().unwrap();
+    job.history = Some(History { was_abandoned: true, deliveries_max: 3, is_ordered: true });
+    job.confirmation = Confirmation::Done;
+    assert!(worker.isolation.admit(job) && worker.next().is_some());
+    sibling.work(at(0));
+    (worker, sibling)
+}
+
+#[test]
+fn a_sibling_starts_no_job_before_the_isolating_worker_has_told_the_leader() {
+    let (worker, mut sibling) = isolating_worker_and_sibling();
+    assert_eq!(worker.isolation.overdue_job(false), None);
+    sibling.work(at(31));
+    assert!(worker.isolation.overdue_job(false).is_some() && !sibling.isolation.allows_start());
+}
+
+#[test]
+fn a_sibling_stops_waiting_for_a_worker_that_has_made_no_call_for_a_lock_time() {
+    let (_worker, mut sibling) = isolating_worker_and_sibling();
+    let allowed = [100, 129, 131].map(|seconds| {
+        sibling.work(at(seconds));
+        sibling.isolation.allows_start()
+    });
+    assert_eq!(allowed, [false, false, true]);
+}
