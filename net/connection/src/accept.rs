@@ -13,10 +13,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// thousands are waiting, and this core also sends acks and heartbeats.
 const BATCH_MIN: u128 = 8;
 const BATCH_MAX: u128 = 512;
-/// A batch has one connection for each such part of the previous pause, so it takes about a tenth of a saturated core.
+/// The batch size is the previous pause divided by this, so accepts take about a tenth of a saturated core.
 const PAUSE_PER_ACCEPT: Duration = Duration::from_micros(300);
-/// A yield would wait behind those of all busy connections. Clients would time out in the backlog and connect again, so
-/// a saturated core would only ever accept closed sockets.
+/// The pause is a sleep, because a yield would wait behind those of all busy connections. Clients would time out in the
+/// backlog and connect again, so a saturated core would only ever accept closed sockets.
 const PAUSE: Duration = Duration::from_micros(10);
 
 /// A limit on open connections. Listeners that share a counter share the limit.
@@ -108,6 +108,22 @@ fn batch_after(pause: Duration) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use flumen_io::Machine;
+    use flumen_io::local::join2;
+    use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
+    use std::cell::Cell;
+
+    const WAITING: usize = 100;
+
+    async fn listener_with_backlog<B: IoBackend>(backend: &B) -> (B::Listener, Vec<B::Stream>) {
+        let address = "127.0.0.1:9092".parse().unwrap();
+        let listener = backend.listen(address).await.unwrap();
+        let mut clients = Vec::new();
+        for _ in 0..WAITING {
+            clients.push(backend.connect(address).await.unwrap());
+        }
+        (listener, clients)
+    }
 
     #[test]
     fn an_address_at_its_limit_keeps_no_other_out() {
@@ -131,18 +147,8 @@ mod tests {
 
     #[test]
     fn other_tasks_run_while_many_connections_wait() {
-        use flumen_io::Machine;
-        use flumen_io::local::join2;
-        use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
-        use std::cell::Cell;
-        const WAITING: usize = 100;
         let main = async |backend: MemBackend| {
-            let address = "127.0.0.1:9092".parse().unwrap();
-            let listener = backend.listen(address).await.unwrap();
-            let mut clients = Vec::new();
-            for _ in 0..WAITING {
-                clients.push(backend.connect(address).await.unwrap());
-            }
+            let (listener, _clients) = listener_with_backlog(&backend).await;
             backend.sleep(Duration::from_secs(1)).await;
             let accepted = Cell::new(0);
             let limit = ConnectionLimit::new(Arc::default(), &|_| WAITING);
@@ -164,19 +170,10 @@ mod tests {
 
     #[test]
     fn connections_are_accepted_while_many_tasks_have_yielded() {
-        use flumen_io::Machine;
-        use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
-        use std::cell::Cell;
-        const WAITING: usize = 100;
         let world = MemWorld::new();
         world.set_yield_time(Duration::from_secs(1));
         let main = async |backend: MemBackend| {
-            let address = "127.0.0.1:9092".parse().unwrap();
-            let listener = backend.listen(address).await.unwrap();
-            let mut clients = Vec::new();
-            for _ in 0..WAITING {
-                clients.push(backend.connect(address).await.unwrap());
-            }
+            let (listener, _clients) = listener_with_backlog(&backend).await;
             let (began, accepted) = (backend.now(), Cell::new(0));
             let limit = ConnectionLimit::new(Arc::default(), &|_| WAITING);
             let on_accept = |_, _| accepted.set(accepted.get() + 1);

@@ -32,9 +32,7 @@ fn a_worker_accepts_releases_rejects_and_returns_what_it_has_not_fetched() {
         [(2, 2), (3, 1), (4, 1)]
     );
     next.accept_all(jobs).unwrap();
-    until("the dead letter", || {
-        node.run(&["consume", "dlq.q", "--from", "start", "--to-end"]).stdout == b"1\n"
-    });
+    await_dead_letter(&node, b"1\n");
 }
 
 #[test]
@@ -206,6 +204,22 @@ fn unrelated_worker(node: &Node) -> Worker {
     client.worker("q", WorkerSettings::default()).unwrap()
 }
 
+/// Leaves one suspect job in an unrelated worker, so that the next worker gets a new job. Returning it leaves it suspect.
+fn hold_suspect_before_a_new_job(node: &Node) -> (Worker, Job) {
+    let mut other = unrelated_worker(node);
+    let first = other.acquire(WAIT).unwrap().unwrap();
+    other.accept(first).unwrap();
+    let suspect = other.acquire(WAIT).unwrap().unwrap();
+    node.produce(&["q", "-K", ":"], "19:c\n");
+    (other, suspect)
+}
+
+fn await_dead_letter(node: &Node, value: &[u8]) {
+    until("the dead letter", || {
+        node.run(&["consume", "dlq.q", "--from", "start", "--to-end"]).stdout == value
+    });
+}
+
 const BRIEFLY: Option<Duration> = Some(Duration::from_secs(2));
 
 #[test]
@@ -235,12 +249,7 @@ fn a_worker_holds_several_jobs_that_have_merely_failed() {
 fn the_last_delivery_of_a_job_that_may_crash_its_worker_waits_for_the_workers_other_jobs() {
     let (_directory, node) = node();
     let client = queue_with_two_retried_jobs(&node, 3, |_, _| {});
-    // Another worker holds the suspect job until this one has a new job. Returning it leaves it suspect.
-    let mut other = unrelated_worker(&node);
-    let first = other.acquire(WAIT).unwrap().unwrap();
-    other.accept(first).unwrap();
-    let suspect = other.acquire(WAIT).unwrap().unwrap();
-    node.produce(&["q", "-K", ":"], "19:c\n");
+    let (mut other, suspect) = hold_suspect_before_a_new_job(&node);
     let mut worker = client.worker("q", WorkerSettings::default()).unwrap();
     let new = std::iter::repeat_with(|| {
         other.keep_alive();
@@ -257,11 +266,7 @@ fn the_last_delivery_of_a_job_that_may_crash_its_worker_waits_for_the_workers_ot
 fn a_worker_that_polls_rarely_runs_the_last_delivery_of_a_fatal_job_alone() {
     let (_directory, node) = node();
     let client = queue_with_two_retried_jobs(&node, 3, |_, _| {});
-    let mut other = unrelated_worker(&node);
-    let first = other.acquire(WAIT).unwrap().unwrap();
-    other.accept(first).unwrap();
-    let suspect = other.acquire(WAIT).unwrap().unwrap();
-    node.produce(&["q", "-K", ":"], "19:c\n");
+    let (mut other, suspect) = hold_suspect_before_a_new_job(&node);
     let mut worker = client.worker("q", WorkerSettings::default()).unwrap();
     let poll = |worker: &mut Worker| {
         std::thread::sleep(Duration::from_millis(350));
@@ -276,9 +281,7 @@ fn a_worker_that_polls_rarely_runs_the_last_delivery_of_a_fatal_job_alone() {
     worker.accept(new.unwrap()).unwrap();
     assert_eq!((0..60).find_map(|_| poll(&mut worker)).unwrap().offset.0, 1);
     drop(worker);
-    until("the dead letter", || {
-        node.run(&["consume", "dlq.q", "--from", "start", "--to-end"]).stdout == b"b\n"
-    });
+    await_dead_letter(&node, b"b\n");
 }
 
 /// Polls a worker for this long, while another keeps its locks.
@@ -325,11 +328,7 @@ fn a_last_delivery_that_the_application_has_not_got_makes_no_dead_letter() {
 fn the_last_delivery_of_a_fatal_job_waits_for_the_jobs_of_the_other_workers_in_its_process() {
     let (_directory, node) = node();
     let client = queue_with_two_retried_jobs(&node, 3, |_, _| {});
-    let mut other = unrelated_worker(&node);
-    let first = other.acquire(WAIT).unwrap().unwrap();
-    other.accept(first).unwrap();
-    let suspect = other.acquire(WAIT).unwrap().unwrap();
-    node.produce(&["q", "-K", ":"], "19:c\n");
+    let (mut other, suspect) = hold_suspect_before_a_new_job(&node);
     let [mut one, mut sibling] = [(); 2].map(|()| client.worker("q", WorkerSettings::default()).unwrap());
     let new = poll_beside(&mut sibling, &mut other, WAIT).unwrap();
     other.put_back(suspect).unwrap();
@@ -337,9 +336,7 @@ fn the_last_delivery_of_a_fatal_job_waits_for_the_jobs_of_the_other_workers_in_i
     sibling.accept(new).unwrap();
     assert_eq!(one.acquire(WAIT).unwrap().unwrap().delivery_count(), 3);
     drop(one);
-    until("the dead letter", || {
-        node.run(&["consume", "dlq.q", "--from", "start", "--to-end"]).stdout == b"b\n"
-    });
+    await_dead_letter(&node, b"b\n");
 }
 
 #[test]
