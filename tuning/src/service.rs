@@ -7,6 +7,7 @@ mod drop_in;
 mod install;
 mod mounts;
 mod prepare;
+mod root_paths;
 #[cfg(test)]
 mod tests;
 mod unit_files;
@@ -15,6 +16,7 @@ pub use drop_in::{DropIn, ServiceNeeds};
 pub use install::{Installation, install};
 pub use mounts::ExpectedMounts;
 pub use prepare::prepare;
+pub use root_paths::is_written_only_by_root;
 pub use unit_files::configuration_of_unit;
 
 pub(crate) use install::problems;

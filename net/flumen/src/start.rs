@@ -108,7 +108,9 @@ pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Resul
 
 /// Starts the only node of this process, and keeps all other threads off its cores.
 fn launch_alone(config: &Config, security: Option<SecurityConfig>) -> Result<RunningNode> {
-    let sized = sizing::for_this_machine(config, machine::read_superblock)?;
+    let mut config = config.clone();
+    config.require_existing |= preflight::started_marker().is_some();
+    let sized = sizing::for_this_machine(&config, machine::read_superblock)?;
     sized.grow_descriptor_table();
     if !sized.other_cpus.is_empty()
         && let Err(error) = flumen_io::executor::confine_process(&sized.other_cpus)

@@ -15,6 +15,8 @@ use std::path::{Path, PathBuf};
 const FILE_NAME: &str = "50-flumen.conf";
 /// With these settings, which the manual of 0.1.3 advised, systemd stops the node when one path fails.
 const STRICT_KEYS: [&str; 2] = ["RequiresMountsFor", "ReadWritePaths"];
+/// The start of the paths of the unit's state directory and default data directory, which its user owns.
+const USER_DIRECTORIES: &str = "/var/lib/flumen";
 const INSTALL: &str = "Run `sudo flumen service install`, and restart the node.";
 
 /// The result of [`install`].
@@ -75,6 +77,15 @@ pub(crate) fn problems(root: &Root, files: &UnitFiles, needs: &ServiceNeeds) -> 
     let mut problems = Vec::new();
     let mut add =
         |description, remedy: &str| problems.push(Problem { description, remedy: remedy.to_owned() });
+    for file in files.unit.iter().chain(&files.drop_ins) {
+        let mut paths = file.values("EnvironmentFile").into_iter();
+        if paths.any(|path| path.trim_start_matches('-').starts_with(USER_DIRECTORIES)) {
+            add(
+                format!("EnvironmentFile= in {} lets the service's user become root", file.path.display()),
+                "Delete that line, and run `systemctl daemon-reload`.",
+            );
+        }
+    }
     let online = root.text(format!("{CPUS}/online")).and_then(|list| parse_list(&list));
     let is_offline =
         |cpu: &&usize| online.as_ref().is_some_and(|all| !all.iter().any(|one| usize::from(*one) == **cpu));

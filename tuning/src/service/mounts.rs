@@ -12,13 +12,53 @@ pub(super) const RECORD_KEY: &str = "X-FlumenMountPoint";
 /// The kernel's limit on the symbolic links in one path.
 const LINKS_MAX: usize = 40;
 
+/// An entry of /etc/fstab, or a mount unit of the operator.
+struct DeclaredMount {
+    source: PathBuf,
+    point: PathBuf,
+    options: String,
+}
+
+impl DeclaredMount {
+    fn of_fstab_line(line: &str) -> Option<DeclaredMount> {
+        let mut fields = line.split_whitespace().map(unescape);
+        let source = fields.next().filter(|source| !source.starts_with('#'))?.into();
+        Some(DeclaredMount {
+            source,
+            point: fields.next()?.into(),
+            options: fields.nth(1).unwrap_or_default(),
+        })
+    }
+
+    fn of_unit(unit: &UnitFile) -> Option<DeclaredMount> {
+        let [source, point, options] = ["What", "Where", "Options"].map(|key| unit.values(key).pop());
+        Some(DeclaredMount {
+            source: source.unwrap_or_default().into(),
+            point: point?.into(),
+            options: options.unwrap_or_default(),
+        })
+    }
+
+    fn is_bind(&self) -> bool {
+        self.options.split(',').any(|option| ["bind", "rbind"].contains(&option))
+    }
+
+    /// Whether the entry names the part of its parent's filesystem that `mount` shows, as a btrfs subvolume or as
+    /// the source of a bind mount.
+    fn selects(&self, mount: &Mount) -> bool {
+        let names_subvolume = |option: &str| match option.split_once('=') {
+            Some(("subvol", path)) => Path::new("/").join(path) == mount.subtree,
+            Some(("subvolid", _)) => mount.has(option),
+            _ => false,
+        };
+        self.options.split(',').any(names_subvolume) || (self.is_bind() && self.source == self.point)
+    }
+}
+
 /// The mount points that a machine should have, and those that it has.
 pub struct ExpectedMounts {
     root: Root,
-    /// From /etc/fstab and the operator's mount units.
-    declared: BTreeSet<PathBuf>,
-    /// The mount point and the source of each bind mount in /etc/fstab.
-    binds: Vec<(PathBuf, PathBuf)>,
+    declared: Vec<DeclaredMount>,
     /// From the drop-ins of `flumen service install`.
     recorded: BTreeSet<PathBuf>,
     mounts: Vec<Mount>,
@@ -28,20 +68,9 @@ impl ExpectedMounts {
     /// Reads the tables. It touches none of the mounted filesystems.
     pub fn read(root: &Root) -> ExpectedMounts {
         let fstab = root.text("/etc/fstab").unwrap_or_default();
-        let entries = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
-        let entries =
-            Vec::from_iter(entries.map(|line| Vec::from_iter(line.split_whitespace().map(unescape))));
-        let in_fstab = entries.iter().filter_map(|fields| fields.get(1).cloned());
-        let binds = entries.iter().filter_map(|fields| match &fields[..] {
-            [source, point, _, options, ..]
-                if options.split(',').any(|one| ["bind", "rbind"].contains(&one)) =>
-            {
-                Some((point.into(), source.into()))
-            }
-            _ => None,
-        });
         let units = UnitFile::all_in(root, Path::new(LOCAL_UNITS), "mount");
-        let in_units = units.iter().flat_map(|unit| unit.values("Where"));
+        let declared = fstab.lines().filter_map(DeclaredMount::of_fstab_line);
+        let declared = declared.chain(units.iter().filter_map(DeclaredMount::of_unit));
         // A machine with several nodes has several units.
         let services = root.list(LOCAL_UNITS).into_iter().filter(|name| name.starts_with("flumen"));
         let drop_ins =
@@ -49,8 +78,7 @@ impl ExpectedMounts {
         let recorded = drop_ins.flat_map(|file| file.values(RECORD_KEY)).flat_map(|value| words(&value));
         ExpectedMounts {
             root: root.clone(),
-            declared: in_fstab.chain(in_units).map(PathBuf::from).filter(|path| path.is_absolute()).collect(),
-            binds: binds.collect(),
+            declared: declared.filter(|mount| mount.point.is_absolute()).collect(),
             recorded: recorded.map(PathBuf::from).collect(),
             mounts: Mount::all(root),
         }
@@ -61,8 +89,8 @@ impl ExpectedMounts {
     pub fn missing(&self, directory: &Path) -> Option<PathBuf> {
         let mut directory = directory.to_owned();
         // Binds may form a cycle.
-        for _ in 0..=self.binds.len() {
-            let expected = self.above(&directory, self.declared.iter().chain(&self.recorded));
+        for _ in 0..=self.declared.len() {
+            let expected = self.above(&directory, self.declared_points().chain(&self.recorded));
             if let Some(point) = expected.into_iter().find(|point| !self.is_mounted(point)) {
                 return Some(point);
             }
@@ -71,13 +99,15 @@ impl ExpectedMounts {
         None
     }
 
+    fn declared_points(&self) -> impl Iterator<Item = &PathBuf> {
+        self.declared.iter().map(|mount| &mount.point)
+    }
+
     /// The path of a directory in the source of the innermost bind mount above it.
     fn source_of(&self, directory: &Path) -> Option<PathBuf> {
         let resolved = self.resolve(&std::path::absolute(directory).ok()?);
-        let above = self
-            .binds
-            .iter()
-            .filter_map(|(point, source)| Some((resolved.strip_prefix(point).ok()?, source)));
+        let binds = self.declared.iter().filter(|mount| mount.is_bind());
+        let above = binds.filter_map(|bind| Some((resolved.strip_prefix(&bind.point).ok()?, &bind.source)));
         above.min_by_key(|(rest, _)| rest.components().count()).map(|(rest, source)| source.join(rest))
     }
 
@@ -87,7 +117,7 @@ impl ExpectedMounts {
         // An empty directory may be waiting for its drive. One with files was moved off it.
         let is_empty = self.root.list(self.resolve(directory)).is_empty();
         let recorded = self.recorded.iter().filter(|_| is_empty);
-        self.above(directory, self.declared.iter().chain(recorded).chain(mounted)).into_iter().collect()
+        self.above(directory, self.declared_points().chain(recorded).chain(mounted)).into_iter().collect()
     }
 
     /// The mount points among `points` that a directory depends on, without `/`.
@@ -114,9 +144,11 @@ impl ExpectedMounts {
                 mount.device == outer.device && mount.subtree == outer.subtree.join(below)
             })
         };
+        let is_declared =
+            |mount: &Mount| self.declared.iter().any(|entry| entry.point == point && entry.selects(mount));
+        let mut here = self.mounts.iter().filter(|mount| mount.point == point);
         // Without a mount table, nothing is known to be missing.
-        self.mounts.is_empty()
-            || self.mounts.iter().any(|mount| mount.point == point && !is_bound_to_itself(mount))
+        self.mounts.is_empty() || here.any(|mount| !is_bound_to_itself(mount) || is_declared(mount))
     }
 
     /// An absolute path without symbolic links. Unlike `canonicalize`, it works below a missing or broken mount.

@@ -3,6 +3,7 @@
 
 use super::drop_in::{DEFAULT_DATA, ServiceNeeds, drives_of};
 use super::mounts::ExpectedMounts;
+use super::root_paths::is_named_by_root;
 use super::unit_files::UnitFiles;
 use crate::root::Root;
 use flumen_model::node::shell::shell_word;
@@ -56,7 +57,7 @@ fn hand_over(directory: &Path, user: &str, may_create: bool) -> io::Result<bool>
     };
     let is_new =
         may_create && fs::symlink_metadata(directory).is_err_and(|error| error.kind() == ErrorKind::NotFound);
-    if !is_named_by_root(directory, 0) {
+    if !is_named_by_root(directory) {
         // Root must not act on this path, but the user may, after `chown` of the mount point for example.
         let mut mkdir = Command::new("mkdir");
         mkdir.args(["-p", "-m", "700", "--"]).arg(directory).uid(owner).gid(group);
@@ -65,7 +66,7 @@ fn hand_over(directory: &Path, user: &str, may_create: bool) -> io::Result<bool>
         if is_of_others || (is_new && run(&mut mkdir).is_err()) {
             let shown = shell_word(directory);
             return Err(io::Error::other(format!(
-                "root does not own all its parents; check the path, and run `mkdir -p {shown} && chown -R {user}: {shown}`"
+                "a user other than root can change one of its parents; check the path, and run `mkdir -p {shown} && chown -R {user}: {shown}`"
             )));
         }
         return Ok(is_new);
@@ -110,18 +111,6 @@ fn closed_parent(path: &Path, user: &str) -> Option<PathBuf> {
         })
     };
     path.ancestors().skip(1).filter(is_closed).last().map(Path::to_owned)
-}
-
-/// Whether only root decides where a path leads. Otherwise a symbolic link could make root give away any directory.
-fn is_named_by_root(path: &Path, depth: usize) -> bool {
-    const DEPTH_MAX: usize = 8;
-    path.ancestors().all(|part| match (fs::symlink_metadata(part), fs::read_link(part)) {
-        (Err(_), _) => true,
-        (Ok(link), Ok(target)) => {
-            link.uid() == 0 && depth < DEPTH_MAX && is_named_by_root(&part.with_file_name(target), depth + 1)
-        }
-        (Ok(found), Err(_)) => found.uid() == 0 || part == path,
-    })
 }
 
 /// The numbers that `id` prints for a user with a flag, such as `-u`; none for an unknown user.

@@ -139,6 +139,52 @@ fn a_missing_drive_is_found_through_a_bind_mount_and_a_linked_mount_point() {
 }
 
 #[test]
+fn a_mount_from_its_parents_filesystem_counts_if_its_entry_names_that_source() {
+    let machine = Machine::new(&[]);
+    machine.put(
+        "/proc/self/mountinfo",
+        "1 0 0:30 /@ / rw - btrfs /dev/sda1 rw\n2 1 0:30 /@/var /var rw - btrfs /dev/sda1 rw,subvolid=258",
+    );
+    for (entry, is_mounted) in [
+        ("UUID=1 /var btrfs noatime,subvol=/@/var", true),
+        ("UUID=1 /var btrfs subvol=@/var", true),
+        ("UUID=1 /var btrfs subvolid=258", true),
+        ("/var /var none bind", true),
+        ("UUID=1 /var btrfs subvol=/@var", false),
+        ("UUID=1 /var btrfs subvolid=259", false),
+        ("/srv/var /var none bind", false),
+        ("UUID=2 /var xfs nofail", false),
+    ] {
+        machine.put("/etc/fstab", entry);
+        assert_eq!(machine.missing("/var/lib/flumen").is_none(), is_mounted, "{entry}");
+    }
+}
+
+#[test]
+fn the_drop_ins_of_set_property_count_in_the_order_of_their_names() {
+    let machine = Machine::new(&[]);
+    let node = ServiceNeeds { cores: vec![4], ..needs(&["/var/lib/flumen"], &[]) };
+    machine.put(
+        "/etc/systemd/system.control/flumen.service.d/50-AllowedCPUs.conf",
+        "AllowedCPUs=\nAllowedCPUs=0-1",
+    );
+    machine.put("/etc/systemd/system/flumen.service.d/10-early.conf", "AllowedCPUs=4");
+    assert!(machine.problems(&node).contains("leaves out CPU 4"));
+    machine.put("/etc/systemd/system/flumen.service.d/override.conf", "AllowedCPUs=4");
+    assert_eq!(machine.problems(&node), "");
+}
+
+#[test]
+fn a_unit_that_gives_root_the_users_environment_is_reported() {
+    let machine = Machine::new(&[]);
+    let node = needs(&["/var/lib/flumen"], &[]);
+    machine.put(OLD, "EnvironmentFile=/etc/default/proxy");
+    assert_eq!(machine.problems(&node), "");
+    machine.put("/etc/systemd/system/flumen.service", "EnvironmentFile=-/var/lib/flumen-node/environment");
+    assert!(machine.problems(&node).contains("become root"));
+}
+
+#[test]
 fn cpus_that_the_service_cannot_use_are_added_or_reported() {
     let machine = Machine::new(&[]);
     machine.put("/proc/1/status", "Cpus_allowed_list:\t0-7");

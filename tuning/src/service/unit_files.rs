@@ -3,7 +3,7 @@
 use super::drop_in::HEADER;
 use crate::check::cpu::parse_list;
 use crate::root::Root;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -12,6 +12,11 @@ pub(super) const LOCAL_UNITS: &str = "/etc/systemd/system";
 /// The directories that may have the unit, the strongest first.
 const UNIT_DIRECTORIES: [&str; 4] =
     [LOCAL_UNITS, "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"];
+
+/// The directories that may have the operator's drop-ins, the strongest first. `systemctl set-property` writes to the
+/// first two.
+const DROP_IN_DIRECTORIES: [&str; 4] =
+    ["/etc/systemd/system.control", "/run/systemd/system.control", LOCAL_UNITS, "/run/systemd/system"];
 
 /// A unit or a drop-in.
 pub(super) struct UnitFile {
@@ -48,9 +53,16 @@ pub(crate) struct UnitFiles {
 impl UnitFiles {
     pub(crate) fn read(root: &Root) -> UnitFiles {
         let mut units = UNIT_DIRECTORIES.iter().map(|directory| Path::new(directory).join("flumen.service"));
+        // systemd applies drop-ins in the order of their names, and of each name only the strongest.
+        let mut drop_ins = BTreeMap::new();
+        for directory in DROP_IN_DIRECTORIES {
+            for file in UnitFile::all_in(root, &Path::new(directory).join("flumen.service.d"), "conf") {
+                drop_ins.entry(file.path.file_name().map(ToOwned::to_owned)).or_insert(file);
+            }
+        }
         UnitFiles {
             unit: units.find_map(|path| UnitFile::read(root, path)),
-            drop_ins: UnitFile::all_in(root, &Path::new(LOCAL_UNITS).join("flumen.service.d"), "conf"),
+            drop_ins: drop_ins.into_values().collect(),
         }
     }
 

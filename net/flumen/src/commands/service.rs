@@ -19,12 +19,7 @@ pub(super) fn run(command: &ServiceCommand, output: OutputFormat) -> Exit {
     let result = match command {
         ServiceCommand::Print(args) => print_drop_in(args, output),
         ServiceCommand::Install(args) => install(args, output),
-        ServiceCommand::Prepare(args) => {
-            // The node reports an invalid file.
-            let needs = needs_of(args).unwrap_or_else(|_| Config::default().service_needs());
-            service::prepare(&needs, true).iter().for_each(|line| note(line));
-            Ok(())
-        }
+        ServiceCommand::Prepare(args) => prepare(args),
         ServiceCommand::Reload { process } => reload(*process),
     };
     match result {
@@ -38,6 +33,22 @@ pub(super) fn run(command: &ServiceCommand, output: OutputFormat) -> Exit {
 
 fn needs_of(args: &ServiceArgs) -> Result<ServiceNeeds> {
     LoadedConfig::read_partial(&args.config).map(|config| config.service_needs())
+}
+
+/// The unit's root step. The unit ignores its failure, because a node whose directories are ready does not need it.
+fn prepare(args: &ServiceArgs) -> Result<()> {
+    if !service::is_written_only_by_root(&args.config) {
+        let message = format!(
+            "failed to prepare the data directories: a user other than root can change {}; run `chown -R root:flumen` \
+             and `chmod -R g=rX,o-w` on its folder",
+            args.config.display()
+        );
+        return Err(Error::new(Code::LimitReached, message));
+    }
+    // The node reports an invalid file.
+    let needs = needs_of(args).unwrap_or_else(|_| Config::default().service_needs());
+    service::prepare(&needs, true).iter().for_each(|line| note(line));
+    Ok(())
 }
 
 fn print_drop_in(args: &ServiceArgs, output: OutputFormat) -> Result<()> {

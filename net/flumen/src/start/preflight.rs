@@ -10,10 +10,19 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The file with which the unit sets `require_existing` after the first start.
-const STARTED_MARKER: &str = "/var/lib/flumen-node/environment";
+/// The file that the unit writes to its state directory after the node's first start.
+const STARTED_MARKER: &str = "environment";
+
+/// The marker of an earlier start under systemd, which implies `require_existing`. The service's user can write it,
+/// so only its existence counts.
+pub(super) fn started_marker() -> Option<PathBuf> {
+    let directories = std::env::var_os("STATE_DIRECTORY")?;
+    std::env::split_paths(&directories)
+        .map(|directory| directory.join(STARTED_MARKER))
+        .find(|path| path.exists())
+}
 
 /// Refuses to put data on the system disk in place of a drive that is not mounted. systemd retries this error.
 pub(crate) fn require_mounts(config: &Config) -> Result<()> {
@@ -99,11 +108,11 @@ pub(super) fn prepare_data_directory(config: &Config, data: &Path, must_exist: b
         create_directory(data, config.security.is_some())
             .map_err(|error| refused("failed to create", data, &error))?;
     } else if is_empty(data) {
-        let is_set_by_unit = is_service() && Path::new(STARTED_MARKER).exists();
         let message = format!(
             "{} is empty or missing, and require_existing is set; check that its disk is mounted, or {} to format it",
             data.display(),
-            if is_set_by_unit { format!("delete {STARTED_MARKER}") } else { "clear the setting".to_owned() }
+            started_marker()
+                .map_or("clear the setting".to_owned(), |marker| format!("delete {}", marker.display()))
         );
         return Err(Error::new(Code::NotReady, message));
     }

@@ -6,7 +6,7 @@ use crate::common::{FLUMEN, Node, assert_output, output_text};
 use std::fs;
 use std::io::Read;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -182,7 +182,6 @@ fn exit_codes_that_a_restart_cannot_fix_prevent_a_restart() {
 fn the_unit_starts_the_binary_with_flags_that_it_knows() {
     let unit = unit();
     let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
-    let line = line.replace("$FLUMEN_FLAGS", "--require-existing");
     let args: Vec<&str> = line.split(' ').skip(1).collect();
     assert_eq!(args[0], "start");
     // `config` takes the flags of `start` and starts nothing.
@@ -195,7 +194,34 @@ fn the_unit_starts_the_binary_with_flags_that_it_knows() {
         .collect();
     let output = flumen(&args);
     assert!(output.status.success(), "{}", output_text(&output));
-    assert!(output_text(&output).contains("require_existing = true"), "{}", output_text(&output));
+}
+
+#[test]
+fn the_root_step_gets_no_environment_from_a_file() {
+    assert!(unit().contains("\nExecStartPre=-+") && !unit().contains("\nEnvironmentFile="));
+}
+
+#[test]
+fn the_units_marker_forbids_an_empty_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let marker = directory.path().join("environment");
+    assert!(unit().contains("> environment "), "the unit writes that file");
+    fs::write(&marker, "").unwrap();
+    let mut command = Command::new("timeout");
+    command.args(["20", FLUMEN, "start", "--data", "data", "--native", "127.0.0.1:0", "--kafka", "off"]);
+    let output = command.current_dir(&directory).env("STATE_DIRECTORY", directory.path()).output().unwrap();
+    assert_output(&output, 75, &format!("delete {}", marker.display()));
+    assert!(!directory.path().join("data").exists());
+}
+
+#[test]
+fn the_root_step_takes_no_path_from_a_file_that_others_can_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("flumen.toml");
+    fs::write(&file, format!("data = {:?}", directory.path().join("data"))).unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o666)).unwrap();
+    let output = flumen(&["service", "prepare", "--config", file.to_str().unwrap()]);
+    assert_output(&output, 77, "chown -R root:");
 }
 
 #[test]
