@@ -5,6 +5,8 @@ use crate::root::Root;
 use std::collections::{BTreeMap, BTreeSet};
 
 const NODES: &str = "/sys/devices/system/node";
+/// The efficiency cores of Intel's hybrid processors.
+const ATOM_CPUS: &str = "/sys/devices/cpu_atom/cpus";
 
 /// One hardware thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +17,8 @@ pub struct Cpu {
     pub physical_core: usize,
     /// Its NUMA node.
     pub numa_node: usize,
+    /// Whether it is one of the slow cores of a hybrid processor.
+    pub is_efficiency_core: bool,
 }
 
 /// The CPUs of a machine. One that it does not list is a physical core of its own, on NUMA node 0.
@@ -35,17 +39,25 @@ impl Topology {
             numa_nodes
                 .extend(listed(root, &format!("{NODES}/{name}/cpulist")).into_iter().map(|cpu| (cpu, node)));
         }
-        let cpus = listed(root, &format!("{CPUS}/online")).into_iter().map(|id| {
+        let online = listed(root, &format!("{CPUS}/online"));
+        let slow = efficiency_cores(root, &online);
+        let cpus = online.into_iter().map(|id| {
             let siblings = listed(root, &format!("{CPUS}/cpu{id}/topology/thread_siblings_list"));
             let physical_core = siblings.first().copied().unwrap_or(id);
-            (id, Cpu { id, physical_core, numa_node: numa_nodes.get(&id).copied().unwrap_or(0) })
+            let numa_node = numa_nodes.get(&id).copied().unwrap_or(0);
+            (id, Cpu { id, physical_core, numa_node, is_efficiency_core: slow.contains(&id) })
         });
         Topology { cpus: cpus.collect(), isolated: listed(root, &format!("{CPUS}/isolated")) }
     }
 
     /// The place of a CPU.
     pub fn cpu(&self, id: usize) -> Cpu {
-        self.cpus.get(&id).copied().unwrap_or(Cpu { id, physical_core: id, numa_node: 0 })
+        self.cpus.get(&id).copied().unwrap_or(Cpu {
+            id,
+            physical_core: id,
+            numa_node: 0,
+            is_efficiency_core: false,
+        })
     }
 
     /// Whether the kernel parameter `isolcpus` keeps the scheduler off a CPU.
@@ -62,6 +74,15 @@ impl Topology {
             free.partition(|id| busy.contains(&self.cpu(*id).physical_core));
         if others.is_empty() { siblings } else { others }
     }
+}
+
+/// Other processors than Intel's report a capacity for each CPU. Fast cores also differ in it, by their turbo limits.
+fn efficiency_cores(root: &Root, online: &BTreeSet<usize>) -> BTreeSet<usize> {
+    let capacity = |id: usize| root.text(format!("{CPUS}/cpu{id}/cpu_capacity"))?.parse::<u32>().ok();
+    let capacities = Vec::from_iter(online.iter().filter_map(|id| Some((*id, capacity(*id)?))));
+    let highest = capacities.iter().map(|(_, capacity)| *capacity).max().unwrap_or(0);
+    let slow = capacities.into_iter().filter(|(_, capacity)| *capacity < highest / 4 * 3);
+    slow.map(|(id, _)| id).chain(listed(root, ATOM_CPUS)).collect()
 }
 
 /// The CPUs that a file lists; none if it is missing.

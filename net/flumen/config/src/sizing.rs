@@ -66,7 +66,7 @@ pub fn for_this_machine(config: &Config, superblock: ReadSuperblock) -> Result<S
         Vec::from_iter(crate::allowed_cpus()?.into_iter().filter(|cpu| !topology.is_isolated(*cpu)));
     let drives = resources.numa_nodes_of_shards(plan.config.shards.unwrap_or(1));
     let placement = drives.into_iter().zip(plan.cpus.iter().cycle()).map(|(drive_numa_node, cpu)| {
-        let Cpu { id, physical_core, numa_node } = topology.cpu(*cpu);
+        let Cpu { id, physical_core, numa_node, .. } = topology.cpu(*cpu);
         ShardPlacement { cpu: id, physical_core, numa_node, drive_numa_node }
     });
     Ok(SizedNode {

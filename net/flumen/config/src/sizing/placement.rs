@@ -67,13 +67,13 @@ pub(super) fn select(listed: &[Cpu], shards: usize) -> Vec<usize> {
     listed.iter().map(|cpu| cpu.id).filter(|id| used.contains(id)).take(shards).collect()
 }
 
-/// The first allowed thread of each physical core, then the second, and so on.
+/// The first allowed thread of each physical core, then the second, and so on. Efficiency cores follow the others.
 fn rounds(allowed: &[Cpu]) -> Vec<Vec<Cpu>> {
     let mut threads_seen = BTreeMap::<usize, usize>::new();
-    let mut rounds = BTreeMap::<usize, Vec<Cpu>>::new();
+    let mut rounds = BTreeMap::<(usize, bool), Vec<Cpu>>::new();
     for cpu in allowed {
         let earlier = threads_seen.entry(cpu.physical_core).or_default();
-        rounds.entry(*earlier).or_default().push(*cpu);
+        rounds.entry((*earlier, cpu.is_efficiency_core)).or_default().push(*cpu);
         *earlier += 1;
     }
     rounds.into_values().collect()
@@ -176,6 +176,27 @@ mod tests {
     }
 
     #[test]
+    fn shards_take_efficiency_cores_only_when_the_others_are_taken() {
+        let capacities = [1024, 1005, 446, 446, 446, 446].into_iter().enumerate();
+        let arm = capacities
+            .map(|(cpu, capacity)| (format!("system/cpu/cpu{cpu}/cpu_capacity"), capacity.to_string()));
+        for files in [vec![("cpu_atom/cpus".to_owned(), "2-5".to_owned())], arm.collect()] {
+            let directory = tempfile::tempdir().unwrap();
+            for (path, text) in files.into_iter().chain([("system/cpu/online".into(), "0-5".into())]) {
+                let file = directory.path().join("sys/devices").join(path);
+                std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+                std::fs::write(file, text).unwrap();
+            }
+            let topology = Topology::read(&Root::at(directory.path()));
+            let cpus = Vec::from_iter((0..6).map(|id| topology.cpu(id)));
+            for spread in 0..6 {
+                assert_eq!(place(&cpus, &[None; 2], spread), [0, 1]);
+                assert_eq!(place(&cpus, &[None; 3], spread)[..2], [0, 1]);
+            }
+        }
+    }
+
+    #[test]
     fn a_list_with_spare_cpus_leaves_out_siblings() {
         let (_, cpus) = server((1, 8, 2), true);
         assert_eq!(
@@ -203,7 +224,7 @@ mod tests {
             mut drives in prop::collection::vec(prop::option::of(0usize..6), 1..64),
             spread: usize,
         ) {
-            let allowed = Vec::from_iter(ids.iter().map(|&id| Cpu { id, physical_core: id % 32, numa_node: id % 32 / 8 }));
+            let allowed = Vec::from_iter(ids.iter().map(|&id| Cpu { id, physical_core: id % 32, numa_node: id % 32 / 8, is_efficiency_core: id % 32 > 27 }));
             drives.truncate(allowed.len());
             let chosen = BTreeSet::from_iter(place(&allowed, &drives, spread));
             prop_assert!(chosen.len() == drives.len() && chosen.is_subset(&ids));
