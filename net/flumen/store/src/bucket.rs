@@ -240,7 +240,9 @@ impl Bucket {
             let found = blocking(move || std::fs::metadata(root)).await;
             found.map_err(|cause| format!("{cause}; create or mount the directory"))?;
         }
-        self.store.put(&self.path(&key), parts.into_iter().collect()).await.map(drop).map_err(cause)
+        self.store.put(&self.path(&key), parts.into_iter().collect()).await.map_err(cause)?;
+        let Some(root) = self.root else { return Ok(()) };
+        blocking(move || directory::close_to_others(&root, &key)).await
     }
 
     pub(crate) async fn get(
