@@ -14,11 +14,12 @@ use crate::sys;
 use flumen_client::Security;
 use flumen_model::ShardId;
 use flumen_model::error::{Code, Error, Result};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -36,13 +37,15 @@ type MakeInit = dyn Fn(&Path) -> Command + Send + Sync;
 pub struct ChildNodes {
     command: Box<Make>,
     security_init: Option<Box<MakeInit>>,
+    /// The topics of the running node before the benchmark's first connection.
+    foreign_topics: OnceLock<BTreeSet<String>>,
 }
 
 impl ChildNodes {
     /// `command` builds the command that starts a node with the given directory, CPU and native protocol
     /// address.
     pub fn new(command: impl Fn(&Start, SocketAddr) -> Command + Send + Sync + 'static) -> ChildNodes {
-        ChildNodes { command: Box::new(command), security_init: None }
+        ChildNodes { command: Box::new(command), security_init: None, foreign_topics: OnceLock::new() }
     }
 
     /// `command` builds the command that writes certificates and credentials into a directory.
@@ -58,7 +61,10 @@ impl Nodes for ChildNodes {
     fn open(&self, start: &Start) -> Result<Box<dyn Node>> {
         let security = start.credentials.as_ref().map_or(Ok(Security::plaintext()), Security::from_file)?;
         if let Some(address) = &start.server {
-            return Ok(Box::new(NativeNode::connect_secure(address, &security)?));
+            let mut node = NativeNode::connect_secure(address, &security)?;
+            let names = node.topic_names()?;
+            node.foreign_topics = self.foreign_topics.get_or_init(|| names).clone();
+            return Ok(Box::new(node));
         }
         // The node listens on a loopback address of its own, which its certificate does not name.
         let address = address::free(1)?[0];

@@ -14,7 +14,7 @@ use flumen_model::{Offset, RaftGroupId, ShardId};
 use flumen_wire::{
     CreateTopicRequest, DescribeRequest, MetadataRequest, PartitionMetadata, StatusRequest, TopicMetadata,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -41,6 +41,8 @@ pub struct NativeNode {
     pub(super) address: String,
     /// For new connections.
     pub(super) security: Security,
+    /// The topics that the benchmark has not created, and must not write to.
+    pub(super) foreign_topics: BTreeSet<String>,
     /// One persistent connection per shard, so that reading the counters costs one round trip.
     inspectors: Mutex<Vec<RawConnection>>,
 }
@@ -65,6 +67,7 @@ impl NativeNode {
         Ok(NativeNode {
             address: address.to_owned(),
             security: security.clone(),
+            foreign_topics: BTreeSet::new(),
             inspectors: Mutex::new(inspectors),
         })
     }
@@ -74,8 +77,21 @@ impl NativeNode {
         RawConnection::connect_secure(&self.address, Some(shard), &Settings::default(), &self.security)
     }
 
+    /// The names of all topics.
+    pub(super) fn topic_names(&self) -> Result<BTreeSet<String>> {
+        let reply = self.dial(ShardId(0))?.call(&MetadataRequest { topics: Vec::new() })?;
+        Ok(reply.topics.into_iter().map(|topic| topic.name).collect())
+    }
+
     /// Returns a topic's partitions once all are ready. Creates the topic if it is missing.
     fn topic(&self, name: &str, load: Option<&Load>) -> Result<Vec<PartitionLocation>> {
+        if self.foreign_topics.contains(name) {
+            let message = format!(
+                "topic {name} exists, and the benchmark would write to it; if an earlier run has left it, run \
+                 `flumen topic delete {name}`"
+            );
+            return Err(Error::new(Code::TopicExists, message));
+        }
         let mut connection = self.dial(ShardId(0))?;
         if find(&mut connection, name)?.is_none() {
             let load = load.ok_or_else(|| {

@@ -86,13 +86,15 @@ fn every_client_subcommand_logs_in() {
 }
 
 #[test]
-fn the_benchmark_logs_in_at_a_running_node() {
+fn the_benchmark_logs_in_at_a_running_node_and_writes_to_no_existing_topic() {
     let secured = SecuredNode::start();
     let options = ["--only", "batches", "--rounds", "1", "--seconds", "0.02", "--journal-mib", "64"];
     let bench = [&["bench", "load", "--dir", secured.scratch().to_str().unwrap()], &options[..]].concat();
     let report = secured.node.ok(&bench);
     assert!(report.contains("singles") && report.contains("batches"), "{report}");
     assert!(!secured.node.run_as(None, &bench).status.success());
+    let again = secured.node.run(&bench);
+    assert!(!again.status.success() && output_text(&again).contains("flumen topic delete bench-"), "{}", output_text(&again));
 }
 
 #[test]
