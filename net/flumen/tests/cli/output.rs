@@ -80,7 +80,7 @@ fn security_commands() -> BTreeMap<String, BTreeSet<String>> {
         "user passwd app",
         "user promote app",
         "user demote app",
-        "acl add --user app --consume orders",
+        "acl add --user app --consume orders --group billing",
         "acl list",
         "acl delete --user app --topic orders --operation Read",
         "quota set --user app --produce 1MB --consume 1MB",

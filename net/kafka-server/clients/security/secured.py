@@ -34,7 +34,7 @@ class Secured:
     def add_user(self, name: str, *options: str | Path) -> Path:
         """Creates a topic and a user of the same name, who may only produce and consume it. Returns the user's folder."""
         self.flumen("topic", "create", name, "--partitions", "1")
-        self.flumen("user", "add", name, "--produce", name, "--consume", name, *options)
+        self.flumen("user", "add", name, "--produce", name, "--consume", name, "--group", "*", *options)
         return self.files.path / name
 
     def add_certificate(self, name: str) -> Path:
@@ -45,7 +45,7 @@ class Secured:
 
     def add_topic(self, topic: str, user: str) -> None:
         self.flumen("topic", "create", topic, "--partitions", "1")
-        self.flumen("acl", "add", "--user", user, "--produce", topic, "--consume", topic)
+        self.flumen("acl", "add", "--user", user, "--produce", topic, "--consume", topic, "--group", "*")
 
     def leader(self, topic: str) -> Node:
         def leader_id() -> int | None:

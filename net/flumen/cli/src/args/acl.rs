@@ -54,8 +54,8 @@ pub struct GrantArgs {
     /// Allow reading this topic: alone, or in exactly the groups of --group.
     #[arg(long, value_name = "TOPIC", value_parser = topic_pattern, value_delimiter = ',')]
     pub read: Vec<NamePattern>,
-    /// Like --read, but also as a queue worker, which deletes jobs. Without --group, it allows every group.
-    #[arg(long, value_name = "TOPIC", value_parser = topic_pattern, value_delimiter = ',')]
+    /// Like --read, but it needs --group. The workers of a queue use the group with the queue's name.
+    #[arg(long, value_name = "TOPIC", value_parser = topic_pattern, value_delimiter = ',', requires = "groups")]
     pub consume: Vec<NamePattern>,
     /// Allow listing this queue's dead letters, and moving them back to it.
     #[arg(long, value_name = "QUEUE", value_parser = topic_pattern, value_delimiter = ',')]
@@ -91,7 +91,7 @@ pub struct AddAclArgs {
     #[arg(long = "topic", value_name = "TOPIC", value_parser = topic_pattern, value_delimiter = ',')]
     #[arg(conflicts_with_all = GRANTS)]
     pub topics: Vec<NamePattern>,
-    /// A consumer group, share group or subscription. With --consume, the default is any.
+    /// A consumer group, share group or subscription.
     #[arg(long = "group", value_name = "GROUP", value_parser = name_pattern)]
     pub groups: Vec<NamePattern>,
     /// A transactional id.
@@ -242,7 +242,9 @@ mod tests {
             "flumen acl delete --dry-run",
             "flumen acl add --user a --topic t",
             "flumen acl add --user a --operation Read",
-            "flumen acl add --user a --consume t --deny",
+            "flumen acl add --user a --consume t --group g --deny",
+            "flumen acl add --user a --consume t",
+            "flumen user add a --consume t",
             "flumen acl add --user a --read t --deny",
             "flumen acl add --user a --produce t --host 10.0.0.0/8",
             "flumen user add a --password secret",

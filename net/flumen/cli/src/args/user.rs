@@ -77,8 +77,7 @@ pub struct AddUserArgs {
     pub name: String,
     #[command(flatten)]
     pub grants: GrantArgs,
-    /// Allow this consumer group or subscription. --consume adds the groups named like its topics [default:
-    /// none with --read, any with --consume].
+    /// Allow this consumer group or subscription. '*' allows all.
     #[arg(long = "group", value_name = "GROUP", value_parser = acl::name_pattern, requires = "reader")]
     pub groups: Vec<acl::NamePattern>,
     /// With --produce, allow transactions under this transactional id, or prefix such as 'billing-*'.

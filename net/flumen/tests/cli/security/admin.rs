@@ -45,7 +45,9 @@ fn one_command_gives_a_user_a_login_its_rights_and_its_settings() {
         node.ok(&words(&format!("topic create {topic}")));
         node.produce(&words(topic)[..1], "record\n");
     }
-    let added = node.run(&words("user add app --produce orders --consume billing --consume jobs-*"));
+    let added = node.run(&words(
+        "user add app --produce orders --consume billing --consume jobs-* --group any --group jobs-*",
+    ));
     let app = files.client("app");
     assert_output(&added, 0, app.to_str().unwrap());
     assert!(!output_text(&added).contains(&password(&app)));

@@ -1,11 +1,11 @@
 //! Tests of users with narrow rights.
 
 use super::admin::{run_as, words};
+use crate::common::assert_output;
 use crate::common::security::SecuredNode;
-use crate::common::{assert_output, output_text};
 
 #[test]
-fn read_allows_only_the_named_groups_and_consume_warns_of_others() {
+fn read_and_consume_allow_only_the_named_groups() {
     let SecuredNode { node, files } = &SecuredNode::start();
     node.ok(&words("topic create jobs --queue"));
     node.produce(&["jobs"], "work\n");
@@ -14,18 +14,13 @@ fn read_allows_only_the_named_groups_and_consume_warns_of_others() {
     assert_output(&run("consume jobs --group audit --from start --count 1"), 0, "work");
     assert_output(&run("queue consume jobs --count 1"), 77, "Read on group jobs");
     assert!(!node.ok(&words("acl add --user a --read jobs")).to_lowercase().contains("group"));
-    for (line, warns) in [
-        ("user add b --consume jobs --group audit", true),
-        ("acl add --user c --consume j* --group jobs", true),
-        ("acl add --user d --consume orders --read jobs", true),
-        ("acl add --user e --consume jobs --group j*", false),
-        ("acl add --user f --consume jobs", false),
-        ("acl add --user g --read jobs --group audit", false),
-    ] {
-        let output = node.run(&words(line));
-        assert_output(&output, 0, "added");
-        assert_eq!(output_text(&output).contains("warning: --consume"), warns, "{line}");
-    }
+    assert_output(&node.run(&words("user add b --consume jobs")), 64, "--group");
+    node.ok(&words("user add b --consume jobs --group audit"));
+    assert_output(
+        &run_as(node, &files.client("b"), "queue consume jobs --count 1"),
+        77,
+        "Read on group jobs",
+    );
 }
 
 #[test]

@@ -66,8 +66,8 @@ fn the_client_library_has_the_rights_of_its_certificates_subject() {
     let secured = SecuredNode::start();
     let SecuredNode { node, files } = &secured;
     node.ok(&["topic", "create", "orders", "--partitions", "1"]);
-    node.ok(&["acl", "add", "--user", "CN=app", "--produce", "orders", "--consume", "orders"]);
-    node.ok(&["acl", "add", "--user", "CN=reader", "--consume", "orders"]);
+    node.ok(&["acl", "add", "--user", "CN=app", "--produce", "orders", "--consume", "orders", "--group=*"]);
+    node.ok(&["acl", "add", "--user", "CN=reader", "--consume", "orders", "--group=*"]);
     let [app, reader] = ["app", "reader"].map(|name| {
         files.run("cert", &["--client", name]);
         let [certificate, key] = ["cert.pem", "key.pem"].map(|file| files.client(name).join(file));

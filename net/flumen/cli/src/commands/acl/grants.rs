@@ -14,56 +14,21 @@ const CONSUMER: &[Operation] = &[Operation::Read, Operation::DescribeConfigs];
 
 /// The ACLs of a principal that produces and consumes.
 pub(crate) fn acls(principal: &str, grants: &GrantArgs, groups: &[NamePattern]) -> Vec<Acl> {
-    let mut readable_groups = implied_groups(grants, groups);
     // Otherwise the groups belong to `--operation`.
-    if !grants.read.is_empty() || !grants.consume.is_empty() {
-        readable_groups.extend_from_slice(groups);
-    }
+    let readable_groups = if grants.read.is_empty() && grants.consume.is_empty() { &[] } else { groups };
     let all = allow(principal, PRODUCER, ResourceType::Topic, &grants.produce)
         .chain(allow(principal, CONSUMER, ResourceType::Topic, &grants.read))
         .chain(allow(principal, CONSUMER, ResourceType::Topic, &grants.consume))
-        .chain(allow(principal, &[Operation::Read], ResourceType::Group, &readable_groups))
+        .chain(allow(principal, &[Operation::Read], ResourceType::Group, readable_groups))
         .chain(grants.redrive.iter().flat_map(|queue| redrive(principal, queue)));
     all.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// The groups that `--consume` allows besides the named ones.
-fn implied_groups(grants: &GrantArgs, named: &[NamePattern]) -> Vec<NamePattern> {
-    match named {
-        _ if grants.consume.is_empty() => Vec::new(),
-        // Many clients generate their group id.
-        [] => vec![NamePattern::literal(WILDCARD)],
-        // A queue's workers belong to the group with its name. The wildcard would undo the restriction.
-        _ => grants.consume.iter().filter(|topic| topic.name != WILDCARD).cloned().collect(),
-    }
-}
-
-/// Warns if the command allows more groups than it seems to, or none.
+/// Notes that the command allows no group.
 pub(crate) fn warn_of_groups(grants: &GrantArgs, named: &[NamePattern]) {
-    if named.is_empty() && grants.read.is_empty() {
-        return;
-    }
-    if named.is_empty() && grants.consume.is_empty() {
+    if named.is_empty() && !grants.read.is_empty() {
         print::note("note: --read allows no consumer group by itself; most Kafka consumers need --group");
     }
-    for group in implied_groups(grants, named) {
-        if named.iter().any(|named| covers(named, &group)) {
-            continue;
-        }
-        let asterisk = if group.pattern_type == PatternType::Prefixed { "*" } else { "" };
-        print::note(&format!(
-            "warning: --consume also allows the group {}{asterisk}, and the group with a queue's name can \
-             delete its jobs; --read allows only the groups of --group, and `flumen acl delete` revokes \
-             this one",
-            group.name
-        ));
-    }
-}
-
-/// Whether `outer` matches every name that `inner` matches.
-fn covers(outer: &NamePattern, inner: &NamePattern) -> bool {
-    let is_prefix = outer.pattern_type == PatternType::Prefixed && inner.name.starts_with(&outer.name);
-    is_prefix || outer == inner || outer.name == WILDCARD
 }
 
 fn redrive(principal: &str, queue: &NamePattern) -> Vec<Acl> {
@@ -109,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_consumer_may_use_any_group_unless_groups_are_given() {
+    fn a_consumer_may_use_only_the_named_groups() {
         let groups = |produce: &[&str], consume: &[&str], groups: &[&str]| -> Vec<String> {
             let [produce, consume, groups]: [Vec<_>; 3] = [produce, consume, groups]
                 .map(|names| names.iter().map(|name| NamePattern::literal(name)).collect());
@@ -118,8 +83,7 @@ mod tests {
             acls.filter(|acl| acl.resource_type == ResourceType::Group).map(|acl| acl.resource_name).collect()
         };
         assert!(groups(&["orders"], &[], &[]).is_empty());
-        assert_eq!(groups(&[], &["jobs"], &[]), ["*"]);
-        assert_eq!(groups(&[], &["jobs"], &["mine"]), ["jobs", "mine"]);
+        assert_eq!(groups(&[], &["jobs"], &["mine"]), ["mine"]);
         assert_eq!(groups(&[], &["*"], &["mine"]), ["mine"]);
     }
 }
