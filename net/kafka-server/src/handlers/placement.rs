@@ -31,7 +31,7 @@ const SINGLE_NODE: StaticError = (
 );
 const MISPLACED: StaticError = (
     codes::INVALID_REPLICA_ASSIGNMENT,
-    "assign every partition of the topic to the same number of distinct brokers, from 1 to 3, that are \
+    "assign every partition of the topic to the same number of distinct brokers, from 1 to 5, that are \
      in the cluster and not leaving it",
 );
 const GAPS: StaticError =
