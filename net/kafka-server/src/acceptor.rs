@@ -153,6 +153,7 @@ impl<B: IoBackend> Acceptor<B> {
             let now = self.shard.backend().now();
             Session::open(
                 security,
+                &self.shard.with_view(|view| view.security().clone()),
                 Some(self.setup.position),
                 link.peer_addr(),
                 link.is_tls(),

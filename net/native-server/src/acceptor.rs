@@ -221,7 +221,9 @@ impl<B: IoBackend> Acceptor<B> {
     fn open_session(&self, link: &Link<B>) -> Option<Box<Session>> {
         let security = self.security.as_ref()?;
         let now = self.shard.backend().now();
-        Some(Session::open(security, None, link.peer_addr(), link.is_tls(), link.client_certificate(), now))
+        let (peer, certificate) = (link.peer_addr(), link.client_certificate());
+        let tables = self.shard.with_view(|view| view.security().clone());
+        Some(Session::open(security, &tables, None, peer, link.is_tls(), certificate, now))
     }
 
     fn log_unexpected_tls(&self, peer: SocketAddr) {

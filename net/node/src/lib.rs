@@ -41,7 +41,7 @@ pub use flumen_kafka_server::{Advertised, KafkaConfig, KafkaListener};
 pub use flumen_peers::{PeerSecrets, Secret};
 pub use ports::code_of_port;
 pub use report::{CoreReport, GroupReport, PartitionEnd, ShardReport, TransactionMetrics};
-pub use security::{SecurityConfig, refuse_without_security};
+pub use security::{InitialMode, SecurityConfig, refuse_without_security};
 
 use arc_swap::ArcSwapOption;
 use crossbeam_queue::ArrayQueue;

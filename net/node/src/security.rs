@@ -1,8 +1,8 @@
 //! The security mode of a node, from before its metadata is readable until it stops.
 //!
 //! The mode is stored in the metadata. Until a node can read that, a marker file in its directory stands in.
-//! A new cluster enforces from its first moment, an existing one starts by observing, and a node that joins
-//! enforces until it has learned the mode of its cluster.
+//! A stored mode is always kept. Without one, a new cluster enforces from its first moment, and an existing one
+//! follows [`InitialMode`]. A node enforces until it knows that it may admit anonymous clients.
 
 pub(crate) mod marker;
 
@@ -37,6 +37,18 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest wait for a controller in a step that the node can do without.
 const OPTIONAL_STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The mode of an existing node or cluster that gets security for the first time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InitialMode {
+    /// A single node enforces. A member of a larger cluster does not start, because enforcing would cut off the
+    /// nodes that have no security yet.
+    EnforceOrRefuse,
+    /// A single node enforces, and a member observes: the operator has already opened it to the network.
+    EnforceOrObserve,
+    /// The operator has asked to observe.
+    Observe,
+}
+
 /// The security settings of a node.
 #[derive(Clone)]
 pub struct SecurityConfig {
@@ -48,6 +60,8 @@ pub struct SecurityConfig {
     pub admin_credentials: Vec<ScramCredential>,
     /// Random bytes, which become the secret in the metadata under the same condition.
     pub initial_secret: [u8; 32],
+    /// The mode under the same condition.
+    pub initial_mode: InitialMode,
 }
 
 impl fmt::Debug for SecurityConfig {
@@ -123,13 +137,12 @@ impl<B: IoBackend> ModeFollower<B> {
             logged_mode: Cell::new(None),
             is_marker_failing: Cell::new(false),
         };
-        if let Some(security) = &context.config.security {
-            let enforces = marker.is_some() || follower.is_enforcing();
-            security.node.set_initial_mode(if enforces {
-                SecurityMode::Enforce
-            } else {
-                SecurityMode::Observe
-            });
+        // A node without a majority gets no further, and serves its recovery in this mode.
+        if let Some(security) = &context.config.security
+            && marker.is_none()
+            && follower.first_mode(security) == Some(SecurityMode::Observe)
+        {
+            security.node.set_initial_mode(SecurityMode::Observe);
         }
         Rc::new(follower)
     }
@@ -143,26 +156,43 @@ impl<B: IoBackend> ModeFollower<B> {
         self.stored_mode() == Some(SecurityMode::Enforce)
     }
 
+    /// The mode that this node proposes if the metadata has none; `None` if the operator must choose.
+    fn first_mode(&self, security: &SecurityConfig) -> Option<SecurityMode> {
+        let is_founding = self.marker.get().is_some() && !self.has_joined;
+        let is_single = self.shard.with_view(|view| view.nodes().len() == 1);
+        match security.initial_mode {
+            _ if is_founding => Some(SecurityMode::Enforce),
+            InitialMode::Observe => Some(SecurityMode::Observe),
+            _ if is_single => Some(SecurityMode::Enforce),
+            InitialMode::EnforceOrObserve => Some(SecurityMode::Observe),
+            InitialMode::EnforceOrRefuse => None,
+        }
+    }
+
     /// Establishes the mode, once the metadata is readable and before any client is served.
     ///
     /// # Errors
-    /// As [`ModeFollower::refuse_if_unsecured`], or the node is stopped meanwhile.
+    /// As [`ModeFollower::refuse_if_unsecured`], the operator must choose the mode, or the node is stopped meanwhile.
     pub(crate) async fn start(self: &Rc<Self>) -> Result<()> {
         let Some(security) = &self.context.config.security else { return self.refuse_if_unsecured().await };
         let backend = self.shard.backend();
-        let is_marked = self.marker.get().is_some();
-        if self.has_joined && self.marker.get() == Some(Marker::New) {
-            // It replays the cluster's history, which may pass through any mode.
+        // A node that has just joined replays the cluster's history, which may pass through any mode. And stale
+        // metadata may lack the stored mode, or other members.
+        let has_just_joined = self.has_joined && self.marker.get() == Some(Marker::New);
+        let is_undecided =
+            self.stored_mode().is_none() && self.first_mode(security) != Some(SecurityMode::Observe);
+        if has_just_joined || is_undecided {
             self.catch_up().await?;
         } else {
             self.try_to_catch_up().await;
         }
         if self.stored_mode().is_none() {
-            if is_marked && !self.has_joined {
-                self.initialize(SecurityMode::Enforce, &Cell::new(false)).await?;
-            } else {
-                security.node.set_initial_mode(SecurityMode::Observe);
-                self.initialize_in_background().await?;
+            match self.first_mode(security).ok_or_else(missing_choice)? {
+                SecurityMode::Observe => {
+                    security.node.set_initial_mode(SecurityMode::Observe);
+                    self.initialize_in_background().await?;
+                }
+                mode => self.initialize(mode, &Cell::new(false)).await?,
             }
         }
         self.shard.require_controller()?.wait_until_applied().await?;
@@ -286,6 +316,13 @@ impl<B: IoBackend> ModeFollower<B> {
             false => Ok(()),
         }
     }
+}
+
+fn missing_choice() -> Error {
+    let message = "this node has --security, but its cluster has never had security, and cannot enforce it before \
+        all nodes have it; set initial_security_mode = \"observe\" on each node, which admits clients without a \
+        login until you run `flumen security enforce`";
+    Error::new(Code::InvalidSetting, message)
 }
 
 fn log_mode(mode: SecurityMode) {

@@ -12,7 +12,11 @@ pub const PATH_SEPARATOR: &str = "\0";
 
 /// The text between the elements of a key's list.
 fn separator(key: &str) -> &'static str {
-    if matches!(key, "data" | "tiering.folders") { PATH_SEPARATOR } else { "," }
+    match key {
+        "data" | "tiering.folders" => PATH_SEPARATOR,
+        "tls_super_users" => ";",
+        _ => ",",
+    }
 }
 
 /// One value in the file.

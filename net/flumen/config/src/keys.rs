@@ -254,6 +254,10 @@ fn security() -> Vec<Key> {
         key!("" "security", PathOrOff, security,
             "This node's folder from `flumen security init`. It enables TLS, logins and ACLs \
              on all ports. The certificates in it are reloaded when they change."),
+        key!("" "initial_security_mode", OneOf, initial_security_mode,
+            "The mode of an existing node or cluster that gets security for the first time. observe admits \
+             all clients until `flumen security enforce`. With auto, a single node enforces; a member of a \
+             larger cluster observes if it has insecure, and otherwise refuses to start."),
         key!("" "console", OneOf, console,
             "Whether the http address serves the web console, which shows records. auto serves it with \
              security, or if that address is loopback. With on and no security, every client that reaches \
@@ -297,6 +301,9 @@ fn security() -> Vec<Key> {
         key!("" "tls_principal_rules", MappingRules, login.principal_rules,
             "The rules that turn that name into a user name (Kafka's ssl.principal.mapping.rules). A \
              certificate that matches none is no login."),
+        key!("" "tls_super_users", Text, login.super_users,
+            "The certificates' names, separated by semicolons, that may log in if a rule maps them to a super \
+             user. This promotes no user."),
         key!("" "session_lifetime_ms", Duration, session_lifetime_ms,
             "How long a SASL login lasts before the client must repeat it on its connection (Kafka's \
              connections.max.reauth.ms). 0 sets no limit. A login with a token also ends with the token."),
@@ -310,8 +317,11 @@ fn security() -> Vec<Key> {
         key!("" "oauth_principal_claim", Text, oauth_principal_claim,
             "The claim that holds a token's user name."),
         key!("" "oauth_principal_prefix", Text, oauth_principal_prefix,
-            "Text before a token's user name, such as sso:. Without it, a token for admin is the super \
-             user."),
+            "Text before a token's user name, such as sso:. Without it, a token has the ACLs of the local user \
+             with its name."),
+        key!("" "oauth_super_users", Text, oauth_super_users,
+            "The tokens' user names, without the prefix and separated by commas, that may log in if their user \
+             is a super user. This promotes no user."),
         key!("" "oauth_groups_claim", Text, oauth_groups_claim,
             "The claim that lists a token's groups, for ACLs of the principal Group:NAME. Dots separate the \
              parts of a nested claim."),

@@ -184,6 +184,8 @@ pub struct Config {
     pub insecure: bool,
     /// The folder with the node's certificate and secrets; `None` runs without security.
     pub security: Option<PathBuf>,
+    /// The mode of a directory that gets security for the first time.
+    pub initial_security_mode: security::InitialModeChoice,
     /// The schema registry with which the console decodes records.
     pub schema_registry: Option<schema_registry::RegistryUrl>,
     /// The CA of the schema registry; `None` trusts the system's.
@@ -214,6 +216,8 @@ pub struct Config {
     pub oauth_principal_claim: String,
     /// The text before a token's user name.
     pub oauth_principal_prefix: String,
+    /// The tokens' user names that may become a super user, separated by commas.
+    pub oauth_super_users: String,
     /// The claim that holds a token's groups.
     pub oauth_groups_claim: String,
     /// The CA of the server at `oauth_jwks`; `None` trusts the system's.
@@ -275,6 +279,7 @@ impl Default for Config {
             broker_per_core: false,
             auto_create_topics: true,
             insecure: false,
+            initial_security_mode: security::InitialModeChoice::Auto,
             security: None,
             schema_registry: None,
             schema_registry_ca: None,
@@ -291,6 +296,7 @@ impl Default for Config {
             oauth_audience: String::new(),
             oauth_principal_claim: "sub".to_owned(),
             oauth_principal_prefix: String::new(),
+            oauth_super_users: String::new(),
             oauth_groups_claim: String::new(),
             oauth_ca: None,
             kerberos_keytab: None,

@@ -7,7 +7,7 @@ use super::units::{Directory, Enumerated, ValueType, invalid_value, quoted};
 use flumen_access::{
     CERTIFICATE_LOGIN, ClientCertificates, KerberosPolicy, ListenerPolicy, LoginPolicy, PrincipalSource,
 };
-use flumen_node::Advertised;
+use flumen_node::{Advertised, InitialMode};
 use flumen_sasl::Mechanism;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -115,6 +115,20 @@ impl Enumerated for PrincipalSource {
     const ALL: &'static [(&'static str, Self)] = &[("subject", Self::Subject), ("uri", Self::Uri)];
 }
 
+/// The setting `initial_security_mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InitialModeChoice {
+    /// Enforce, where that is possible.
+    Auto,
+    /// Admit all clients until the operator enforces.
+    Observe,
+}
+
+impl Enumerated for InitialModeChoice {
+    const NAME: &'static str = "auto or observe";
+    const ALL: &'static [(&'static str, Self)] = &[("auto", Self::Auto), ("observe", Self::Observe)];
+}
+
 /// The `oauth_` settings.
 #[derive(Clone, Debug, Default)]
 pub struct OAuthSettings {
@@ -137,6 +151,15 @@ pub struct OAuthSettings {
 }
 
 impl Config {
+    /// The mode of a directory that gets security for the first time.
+    pub fn initial_mode(&self) -> InitialMode {
+        match self.initial_security_mode {
+            InitialModeChoice::Observe => InitialMode::Observe,
+            InitialModeChoice::Auto if self.insecure => InitialMode::EnforceOrObserve,
+            InitialModeChoice::Auto => InitialMode::EnforceOrRefuse,
+        }
+    }
+
     /// The settings for OAuth tokens, if they are accepted.
     pub fn oauth(&self) -> Option<OAuthSettings> {
         self.oauth_jwks.clone().map(|jwks| OAuthSettings {
@@ -165,6 +188,8 @@ impl Config {
             ("tls_crl", self.tls_crl.is_some().to_string()),
             ("tls_principal_source", format!("{:?}", self.login.principal_source).to_lowercase()),
             ("tls_principal_rules", self.login.principal_rules.to_string()),
+            ("tls_super_users", self.login.super_users.clone()),
+            ("oauth_super_users", self.oauth_super_users.clone()),
             ("oauth_issuer", self.oauth_issuer.clone()),
             ("oauth_audience", self.oauth_audience.clone()),
             ("oauth_principal_claim", self.oauth_principal_claim.clone()),

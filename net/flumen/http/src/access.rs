@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use flumen_access::{CERTIFICATE_LOGIN, LogLimiter, NodeSecurity, Resource};
+use flumen_access::{CERTIFICATE_LOGIN, LogLimiter, Resource};
 use flumen_admin::node_client::now;
 use flumen_engine::security::SecurityTables;
 use flumen_engine::security::principals::user_of;
@@ -200,11 +200,12 @@ impl HttpAccess {
             node.audit_repeated_login(principal, mechanism, peer, monotonic_now())
         };
         let Some(header) = authorization else {
-            let principal = client
+            let user = client
                 .certificate
                 .as_ref()
-                .and_then(|one| node.certificate_principal(one, peer, monotonic_now()));
-            return principal
+                .and_then(|one| node.certificate_user(one, tables, peer, monotonic_now())?.ok());
+            return user
+                .map(|user| user.principals)
                 .inspect(|principal| audit(principal, CERTIFICATE_LOGIN))
                 .ok_or(Refusal::NotLoggedIn);
         };
@@ -248,7 +249,7 @@ impl HttpAccess {
                     }
                     result = verify().await?;
                 }
-                Ok(NodeSecurity::principals_of(&result.map_err(TokenError::into_error)?))
+                Ok(node.token_user(&result.map_err(TokenError::into_error)?, &tables)?.principals)
             }
         }
     }

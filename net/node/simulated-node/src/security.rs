@@ -2,7 +2,7 @@
 
 use flumen_access::{LoginConfig, NodeSecurity};
 use flumen_model::security::{ScramCredential, ScramMechanism};
-use flumen_node::{PeerSecrets, Secret, SecurityConfig};
+use flumen_node::{InitialMode, PeerSecrets, Secret, SecurityConfig};
 use std::sync::{Arc, LazyLock};
 
 /// The admin's password on nodes with [`security`].
@@ -22,6 +22,7 @@ pub fn security(login: LoginConfig) -> SecurityConfig {
         ),
         admin_credentials: ADMIN_CREDENTIALS.clone(),
         initial_secret: [7; 32],
+        initial_mode: InitialMode::EnforceOrRefuse,
     }
 }
 

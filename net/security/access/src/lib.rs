@@ -30,6 +30,7 @@ pub use counters::{Counter, Counters};
 pub use health::SecurityHealth;
 pub use kerberos_rules::KerberosRules;
 pub use listener::{ANONYMOUS_LOGIN, ListenerPolicy, SecurityProtocol};
+pub use login::external::ExternalUser;
 pub use login::kerberos::{KerberosLogin, KerberosPolicy};
 pub use login::policy::{CERTIFICATE_LOGIN, ClientCertificates, LoginPolicy, PrincipalSource};
 pub use login::{LoginConfig, LoginStep};

@@ -3,6 +3,7 @@
 
 mod backoff;
 mod catch_up;
+pub(crate) mod external;
 pub(crate) mod kerberos;
 mod passwords;
 mod pending;
@@ -45,6 +46,8 @@ pub struct LoginConfig {
     pub probe_tokens: ArcSwap<Vec<String>>,
     /// Enables OAUTHBEARER.
     pub oauth: Option<Arc<OAuthVerifier>>,
+    /// The tokens' user names that may become a super user, separated by commas.
+    pub oauth_super_users: String,
     /// Enables GSSAPI.
     pub kerberos: Option<Arc<kerberos::KerberosLogin>>,
     /// The time after which a client must re-authenticate.

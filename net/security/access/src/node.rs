@@ -4,6 +4,7 @@ use crate::audit::AuditLog;
 use crate::counters::Counters;
 use crate::health::SecurityHealth;
 use crate::listener::{ANONYMOUS_LOGIN, ListenerPolicy, SecurityProtocol};
+use crate::login::external::ExternalUser;
 use crate::login::policy::CERTIFICATE_LOGIN;
 use crate::login::{LoginConfig, Logins};
 use crate::observed::{Observations, ObservedClient};
@@ -11,7 +12,7 @@ use arc_swap::ArcSwap;
 use flumen_engine::security::SecurityTables;
 use flumen_io::Mono;
 use flumen_model::security::{ANY_PRINCIPAL, Acl, AclFilter, Permission, SecurityMode};
-use flumen_model::{Code, Error};
+use flumen_model::{Code, Error, Result};
 use flumen_tls::{ClientCertificate, NodeTls};
 use std::fmt;
 use std::net::SocketAddr;
@@ -76,18 +77,19 @@ impl NodeSecurity {
         }
     }
 
-    /// The principal of a client that logs in with its certificate. A certificate that names no user is
-    /// audited.
-    pub fn certificate_principal(
+    /// The user of a client that logs in with its certificate; `None` if the node accepts no such logins. A refusal
+    /// is audited.
+    pub fn certificate_user(
         &self,
         certificate: &ClientCertificate,
+        tables: &SecurityTables,
         peer: SocketAddr,
         now: Mono,
-    ) -> Option<String> {
+    ) -> Option<Result<ExternalUser>> {
         let policy = Some(&self.login.policy).filter(|policy| policy.allows(CERTIFICATE_LOGIN))?;
         let audit =
             |error: &Error| self.audit_failed_login((peer, None), CERTIFICATE_LOGIN, None, error, now);
-        policy.principal_of(&certificate.info).inspect_err(audit).ok()
+        Some(policy.user_of(&certificate.info, tables).inspect_err(audit))
     }
 
     /// Counts a failed TLS handshake with a client. A refused certificate is a failed login too.

@@ -26,14 +26,11 @@ const GRACE_MAX: Duration = Duration::from_secs(600);
 pub(crate) enum Proof {
     /// None, on a listener that accepts anonymous clients.
     Anonymous,
-    /// A TLS client certificate.
-    Certificate,
     /// The password of the user with this id. A later user of the same name has another id.
     Password { user_id: u64 },
-    /// An OAuth bearer token.
-    BearerToken,
-    /// A Kerberos ticket.
-    Kerberos { may_be_super_user: bool },
+    /// A client certificate, an OAuth token or a Kerberos ticket. The session ends if its user becomes a super user
+    /// that this setting does not list.
+    External { unlisted_in: Option<&'static str> },
     /// The token in the node's data directory.
     LocalToken,
     /// The token with which the nodes of a cluster read each other's status. It allows only Describe on the
@@ -58,6 +55,8 @@ pub struct Session {
     pub(crate) kafka_listener: Option<usize>,
     pub(crate) is_tls: bool,
     pub(crate) certificate: Option<Arc<ClientCertificate>>,
+    /// Why that certificate is no login.
+    certificate_refusal: Option<Error>,
     pub(crate) opened: Mono,
     /// The connection has made a request other than a login.
     pub(crate) is_in_use: bool,
@@ -89,6 +88,7 @@ impl Session {
     /// SASL.
     pub fn open(
         node: &Arc<NodeSecurity>,
+        tables: &SecurityTables,
         kafka_listener: Option<usize>,
         peer: SocketAddr,
         is_tls: bool,
@@ -96,27 +96,32 @@ impl Session {
         now: Mono,
     ) -> Box<Session> {
         let listener = node.listener(kafka_listener);
-        let (method, proof, principal) = match certificate
-            .as_ref()
-            .filter(|_| listener.allows(CERTIFICATE_LOGIN))
-        {
+        let offered = certificate.as_ref().filter(|_| listener.allows(CERTIFICATE_LOGIN));
+        let (method, login) = match offered {
             Some(certificate) => {
-                (CERTIFICATE_LOGIN, Proof::Certificate, node.certificate_principal(certificate, peer, now))
+                let user = node.certificate_user(certificate, tables, peer, now).transpose();
+                (CERTIFICATE_LOGIN, user.map(|user| user.map(|user| user.into_identity(None))))
             }
             None => {
                 let is_accepted = listener.allows(ANONYMOUS_LOGIN)
                     && (!listener.protocol.has_tls()
                         || node.login.policy.check_certificate(certificate.is_some()).is_ok());
-                (ANONYMOUS_LOGIN, Proof::Anonymous, is_accepted.then(|| ANONYMOUS.to_owned()))
+                let anonymous =
+                    || Identity { principals: ANONYMOUS.to_owned(), proof: Proof::Anonymous, expires: None };
+                (ANONYMOUS_LOGIN, Ok(is_accepted.then(anonymous)))
             }
         };
-        let identity = principal.map(|principals| Identity { principals, proof, expires: None });
+        let (identity, certificate_refusal) = match login {
+            Ok(identity) => (identity, None),
+            Err(error) => (None, Some(error)),
+        };
         let session = Box::new(Session {
             node: node.clone(),
             peer,
             kafka_listener,
             is_tls: is_tls || node.tls().is_none(),
             certificate,
+            certificate_refusal,
             opened: now,
             is_in_use: false,
             client_id: String::new(),
@@ -207,22 +212,20 @@ impl Session {
                 tables.version() >= user_id
                     && tables.user(name_of(&identity.principals)).is_none_or(|user| user.id != user_id)
             }
-            Proof::Kerberos { may_be_super_user } => {
-                !may_be_super_user && tables.is_super_user(&identity.principals)
+            Proof::External { unlisted_in } => {
+                unlisted_in.is_some() && tables.is_super_user(user_of(&identity.principals))
             }
-            Proof::Anonymous
-            | Proof::Certificate
-            | Proof::BearerToken
-            | Proof::LocalToken
-            | Proof::ProbeToken => false,
+            Proof::Anonymous | Proof::LocalToken | Proof::ProbeToken => false,
         })
     }
 
     /// The error for [`Session::is_revoked`].
     pub(crate) fn revocation(&self) -> Error {
         let message = match self.identity.as_ref().map(|identity| identity.proof) {
-            Some(Proof::Kerberos { .. }) => "the user is a super user now; see kerberos_super_users",
-            _ => "the user has been deleted; log in as another user",
+            Some(Proof::External { unlisted_in: Some(setting) }) => {
+                format!("the user is a super user now; see {setting}")
+            }
+            _ => "the user has been deleted; log in as another user".to_owned(),
         };
         Error::new(Code::AuthenticationFailed, message)
     }
@@ -261,7 +264,9 @@ impl Session {
             return Err(self.revocation());
         }
         match (self.missing_requirement(), mode) {
-            (Some(refusal), SecurityMode::Enforce) => return Err(not_admitted(&refusal)),
+            (Some(refusal), SecurityMode::Enforce) => {
+                return Err(self.certificate_refusal.clone().unwrap_or_else(|| not_admitted(&refusal)));
+            }
             (Some(refusal), SecurityMode::Observe) => self.observe(refusal, now()),
             _ => {}
         }

@@ -74,6 +74,7 @@ impl Security {
             kafka_listeners: config.listener_policies(),
             local_addresses: vec![config.native.ip()],
             oauth: oauth.as_ref().map(|keys| keys.verifier.clone()),
+            oauth_super_users: config.oauth_super_users.clone(),
             kerberos: keytab.as_ref().map(|file| file.login.clone()),
             session_lifetime: Some(config.session_lifetime_ms)
                 .filter(|ms| *ms > 0)
@@ -85,6 +86,7 @@ impl Security {
             peer_secrets: PeerSecrets::new(secrets.own.clone()),
             admin_credentials,
             initial_secret: random_bytes(),
+            initial_mode: config.initial_mode(),
         };
         secrets.apply(&config);
         Ok(Security { config, certificates, oauth, local_token, keytab, folder: folder.to_owned(), settings })

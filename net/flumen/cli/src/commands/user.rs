@@ -242,7 +242,8 @@ fn set_super_user(node_client: &mut NodeClient, name: &str, is_super_user: bool)
     node_client.call_node(&SetSuperUserRequest { principal: principal_of(name), is_super_user })?;
     if is_super_user && matches!(has_password(node_client, name), Ok(false)) {
         print::note(
-            "note: this user can log in with Kerberos only if kerberos_super_users lists its principal",
+            "note: a ticket, a token or a certificate that a rule maps to this user can log in only if \
+             kerberos_super_users, oauth_super_users or tls_super_users lists it",
         );
     }
     Ok(UserChange { name: name.to_owned(), super_user: Some(is_super_user), ..UserChange::default() })

@@ -215,10 +215,17 @@ impl Listeners {
         if self.offer("GSSAPI") {
             draft.values.insert("kerberos_keytab", quoted("/etc/flumen/kafka.keytab"));
             draft.note(NoteKind::Step, "kerberos_keytab", "copy a keytab for the advertised hosts there");
-            if value(properties, "super.users").is_some() {
+        }
+        let has_rules = draft.values.contains_key("tls_principal_rules");
+        for (is_used, key) in [
+            (self.offer("GSSAPI"), "kerberos_super_users"),
+            (self.offer("OAUTHBEARER"), "oauth_super_users"),
+            (self.offer(CERTIFICATE_LOGIN) && has_rules, "tls_super_users"),
+        ] {
+            if is_used && value(properties, "super.users").is_some() {
                 let text = "list the administrators' principals before you promote them, or their logins are \
                     refused";
-                draft.note(NoteKind::Step, "kerberos_super_users", text);
+                draft.note(NoteKind::Step, key, text);
             }
         }
         let has = |suffix: &&str| {

@@ -126,6 +126,24 @@ fn rules_and_uris_name_the_user_and_a_deny_follows_them() {
 }
 
 #[test]
+fn a_mapped_certificate_is_a_super_user_only_if_it_is_listed() {
+    let ca = ClientCa::new();
+    let rules = r"tls_principal_rules=RULE:^CN=(.*),O=.*$/$1/,DEFAULT";
+    let SecuredNode { node, files } = &ca.start(&[rules, "tls_super_users=CN=ann,O=Ops;CN=admin,O=Ops"]);
+    node.ok(&words("user promote CN=backup"));
+    let log_in = |name, subject| run_as(node, &ca.client(files, name, subject, "DNS:a"), "user list");
+    assert_output(&log_in("listed", "/O=Ops/CN=admin"), 0, "admin");
+    assert_output(&log_in("unmapped", "/CN=backup"), 0, "admin");
+    assert_output(&log_in("unlisted", "/O=Guests/CN=admin"), 77, "tls_super_users");
+
+    let both = files.admin().join("both.toml");
+    let password = fs::read_to_string(files.admin().join("client.toml")).unwrap();
+    fs::write(&both, password + "certificate = '../unlisted/cert.pem'\nkey = '../unlisted/key.pem'\n")
+        .unwrap();
+    assert_output(&run_as(node, &both, "user list"), 0, "admin");
+}
+
+#[test]
 fn the_settings_choose_among_a_password_a_certificate_and_both() {
     for (settings, expected) in [
         ("tls_client_certificates=off", [0, 77, 0]),

@@ -1,9 +1,9 @@
 //! Logins by Kerberos ticket.
 
+use super::external::SuperUserList;
 use super::{Expected, Progress, failed};
 use crate::access::Access;
 use crate::kerberos_rules::KerberosRules;
-use crate::session::{Identity, Proof};
 use flumen_io::IoBackend;
 use flumen_model::Result;
 use flumen_model::security::principal_of;
@@ -88,15 +88,8 @@ pub(super) async fn step<B: IoBackend>(
     access.compute(move || exchange.finish(&token)).await??;
 
     // The rule DEFAULT would make any admin/HOST the super user `admin`.
-    let may_be_super_user = login.policy.super_users.split(',').any(|listed| listed.trim() == client);
-    if !may_be_super_user && access.with_login(|_, tables| tables.is_super_user(&principals))? {
-        return Err(failed(&format!(
-            "{client:.300?} would be the super user {principals}; if that is intended, list it in \
-             kerberos_super_users"
-        )));
-    }
-    Ok(Progress::Complete(
-        Vec::new(),
-        Identity { principals, proof: Proof::Kerberos { may_be_super_user }, expires: None },
-    ))
+    let list =
+        SuperUserList { setting: "kerberos_super_users", names: &login.policy.super_users, separator: ',' };
+    let user = access.with_login(|_, tables| list.admit(&client, principals, tables))??;
+    Ok(Progress::Complete(Vec::new(), user.into_identity(None)))
 }

@@ -1,9 +1,11 @@
 //! Which logins a node accepts, and the user that a client certificate stands for.
 
+use super::external::{ExternalUser, SuperUserList};
 use super::failed;
 use crate::principal_rules::PrincipalRules;
+use flumen_engine::security::SecurityTables;
 use flumen_model::Result;
-use flumen_model::security::principal_of;
+use flumen_model::security::{name_of, principal_of};
 use flumen_sasl::Mechanism;
 use flumen_tls::CertificateInfo;
 
@@ -43,6 +45,8 @@ pub struct LoginPolicy {
     pub principal_source: PrincipalSource,
     /// The rules.
     pub principal_rules: PrincipalRules,
+    /// The names that a rule may turn into a super user, separated by semicolons.
+    pub super_users: String,
 }
 
 impl LoginPolicy {
@@ -75,6 +79,29 @@ impl LoginPolicy {
     /// # Errors
     /// `AuthenticationFailed` if it names no user.
     pub fn principal_of(&self, certificate: &CertificateInfo) -> Result<String> {
+        let name = self.name_in(certificate)?;
+        let user = self.principal_rules.apply(name);
+        user.as_deref().map(principal_of).ok_or_else(|| {
+            failed(&format!("no rule maps \"{name:.300}\" to a user name; add one to tls_principal_rules"))
+        })
+    }
+
+    /// The user that a verified certificate logs in as.
+    pub(crate) fn user_of(
+        &self,
+        certificate: &CertificateInfo,
+        tables: &SecurityTables,
+    ) -> Result<ExternalUser> {
+        let (name, principal) = (self.name_in(certificate)?, self.principal_of(certificate)?);
+        if name_of(&principal) == name {
+            return Ok(ExternalUser::unmapped(principal));
+        }
+        // A subject has commas.
+        let list = SuperUserList { setting: "tls_super_users", names: &self.super_users, separator: ';' };
+        list.admit(name, principal, tables)
+    }
+
+    fn name_in<'a>(&self, certificate: &'a CertificateInfo) -> Result<&'a str> {
         let name = match (self.principal_source, &certificate.uris[..]) {
             (PrincipalSource::Subject, _) | (_, []) => &certificate.subject,
             (_, [uri]) if uri.contains(':') && !uri.contains(char::is_control) => uri,
@@ -90,9 +117,6 @@ impl LoginPolicy {
                  tls_principal_source",
             ));
         }
-        let user = self.principal_rules.apply(name);
-        user.as_deref().map(principal_of).ok_or_else(|| {
-            failed(&format!("no rule maps \"{name:.300}\" to a user name; add one to tls_principal_rules"))
-        })
+        Ok(name)
     }
 }

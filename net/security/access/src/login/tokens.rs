@@ -1,9 +1,11 @@
 //! Logins by token: OAUTHBEARER, HTTP Bearer, and LOCAL-TOKEN.
 
+use super::external::{ExternalUser, SuperUserList};
 use super::{Progress, failed};
 use crate::access::Access;
 use crate::node::NodeSecurity;
 use crate::session::{Identity, Proof};
+use flumen_engine::security::SecurityTables;
 use flumen_engine::security::principals::with_groups;
 use flumen_io::IoBackend;
 use flumen_model::security::principal_of;
@@ -19,9 +21,17 @@ const PROBE_PRINCIPAL: &str = "Node:probe";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl NodeSecurity {
-    /// The principals of a token's user.
-    pub fn principals_of(token: &VerifiedToken) -> String {
-        with_groups(principal_of(&token.user), &token.groups)
+    /// The user of a verified token.
+    ///
+    /// # Errors
+    /// `AuthenticationFailed` for a super user that `oauth_super_users` does not list.
+    pub fn token_user(&self, token: &VerifiedToken, tables: &SecurityTables) -> Result<ExternalUser> {
+        let list = SuperUserList {
+            setting: "oauth_super_users",
+            names: &self.login.oauth_super_users,
+            separator: ',',
+        };
+        list.admit(&token.name, with_groups(principal_of(&token.user), &token.groups), tables)
     }
 
     /// The verifier of bearer tokens.
@@ -64,10 +74,8 @@ impl<B: IoBackend> Access<B> {
         let token = result.map_err(TokenError::into_error)?;
         self.with_login(|session, _| session.login.user = Some(token.user.clone()))?;
         message.check_user(&token.name)?;
-        let expires = Some(self.now().plus(token.lifetime));
-        let identity =
-            Identity { principals: NodeSecurity::principals_of(&token), proof: Proof::BearerToken, expires };
-        Ok(Progress::Complete(Vec::new(), identity))
+        let user = self.with_login(|_, tables| node.token_user(&token, tables))??;
+        Ok(Progress::Complete(Vec::new(), user.into_identity(Some(self.now().plus(token.lifetime)))))
     }
 
     pub(super) fn check_local_token(&self, message: &[u8]) -> Result<Progress> {

@@ -122,6 +122,7 @@ fn a_bearer_token_gets_the_metrics_if_its_user_may_describe_the_cluster() {
     until("the token is accepted", || get(&valid).0 == 200);
     assert!(get(&valid).1.contains("flumen_security_mode{mode=\"enforce\"} 1"));
     assert_eq!(get(&bearer("other", future)).0, 403);
+    assert_eq!(get(&bearer("admin", future)).0, 401, "oauth_super_users does not list it");
     assert_eq!(get(&bearer("agent", UnixMillis(0))).0, 401);
     assert_eq!(get_plain(https.address, "/metrics", &valid).0, 403);
 }
@@ -216,11 +217,9 @@ fn the_audit_log_names_the_consoles_users_at_any_log_level_and_a_token_brings_it
         "oauth_groups_claim=groups",
     ];
     let secured = SecuredNode::start_with(&oauth);
-    for line in [
-        "config set log_level=error",
-        "topic create orders",
-        "acl add --principal Group:ops --consume orders",
-    ] {
+    for line in
+        ["config set log_level=error", "topic create orders", "acl add --principal Group:ops --read orders"]
+    {
         secured.node.ok(&Vec::from_iter(line.split(' ')));
     }
     let https = Https::of(&secured);

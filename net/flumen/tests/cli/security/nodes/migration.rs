@@ -74,7 +74,11 @@ fn three_nodes_go_from_no_security_to_enforce_and_back_without_a_failed_send() {
     cluster.node(1).ok(&["topic", "create", "orders", "--partitions", "3"]);
     let anonymous = Load::start(&servers, None, FIRST[0]);
     for id in 1..=3 {
-        restart(&mut cluster, id, &[&files.setting()]);
+        restart(
+            &mut cluster,
+            id,
+            &[&files.setting(), ["initial_security_mode=observe", "insecure=true"][id % 2]],
+        );
     }
 
     cluster.set_credentials(Some(&files.admin()));

@@ -11,7 +11,7 @@ use flumen_io::IoBackend;
 use flumen_io::mem::DiskTrigger;
 use flumen_model::security::{Operation, ResourceType, SecurityMode};
 use flumen_model::{Code, NodeId, Offset, RaftGroupId, Result};
-use flumen_node::NodeConfig;
+use flumen_node::{InitialMode, NodeConfig, SecurityConfig};
 use flumen_sasl::Credentials;
 use flumen_simulated_node as simulated;
 use flumen_simulated_node::back_up;
@@ -21,8 +21,18 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+fn with_initial_mode(initial_mode: InitialMode) -> impl Fn(&mut NodeConfig) {
+    move |config| {
+        config.security = Some(SecurityConfig { initial_mode, ..simulated::security(LoginConfig::default()) })
+    }
+}
+
 fn with_security(config: &mut NodeConfig) {
-    config.security = Some(simulated::security(LoginConfig::default()));
+    with_initial_mode(InitialMode::EnforceOrRefuse)(config);
+}
+
+fn observing(config: &mut NodeConfig) {
+    with_initial_mode(InitialMode::Observe)(config);
 }
 
 fn without_security(config: &mut NodeConfig) {
@@ -60,7 +70,7 @@ impl Secured {
         panic!("a node does not become ready");
     }
 
-    async fn restart_with(&self, id: u32, change: fn(&mut NodeConfig)) {
+    async fn restart_with(&self, id: u32, change: impl FnOnce(&mut NodeConfig)) {
         self.kill(id);
         self.start_with(id, change);
         self.wait_ready().await;
@@ -120,11 +130,61 @@ fn a_power_loss_between_formatting_and_the_first_user_never_leaves_an_open_node(
 }
 
 #[test]
-fn an_existing_node_or_cluster_observes_and_runs_without_security_until_it_enforces() {
+fn an_existing_single_node_enforces_at_once() {
+    for (nodes, mode) in [
+        (1, InitialMode::EnforceOrRefuse),
+        (1, InitialMode::EnforceOrObserve),
+        (3, InitialMode::EnforceOrRefuse),
+    ] {
+        run(3, Setup { is_started: false, ..unsecured(nodes) }, move |s| async move {
+            let alone = |config: &mut NodeConfig| {
+                config.cluster.iter_mut().for_each(|cluster| cluster.members.clear())
+            };
+            s.start_with(1, alone);
+            s.wait_ready().await;
+            s.kill(1);
+            s.start_with(1, |config| {
+                alone(config);
+                with_initial_mode(mode)(config);
+            });
+            s.wait_ready_and_never_open().await;
+            assert_eq!(s.tables(1).mode(), Some(SecurityMode::Enforce));
+            s.native(1, 0, ADMIN).await;
+        });
+    }
+}
+
+#[test]
+fn a_member_of_an_unsecured_cluster_starts_with_security_only_if_it_may_observe() {
+    for id in [3, 4] {
+        run(3, unsecured(3), move |s| async move {
+            if id == 3 {
+                s.kill(id);
+            }
+            s.start_with(id, with_security);
+            let error = s.failure(id).await;
+            assert!(
+                error.code == Code::InvalidSetting && error.message.contains("initial_security_mode"),
+                "{error}"
+            );
+            s.start_with(id, with_initial_mode(InitialMode::EnforceOrObserve));
+            s.wait_ready().await;
+            s.wait("it observes", async || {
+                (s.tables(id).mode() == Some(SecurityMode::Observe)).then_some(())
+            })
+            .await;
+            s.restart_with(1, with_security).await;
+            assert!(s.is_open(1).await, "the stored mode is kept");
+        });
+    }
+}
+
+#[test]
+fn a_node_or_cluster_that_is_asked_to_observe_runs_without_security_until_it_enforces() {
     for nodes in [1, 3] {
         run(3, unsecured(nodes), move |s| async move {
             for id in 1..=nodes {
-                s.restart_with(id, with_security).await;
+                s.restart_with(id, observing).await;
                 assert!(s.is_open(id).await);
             }
             s.wait("all observe", async || (1..=nodes).all(|id| s.tables(id).mode().is_some()).then_some(()))
@@ -136,7 +196,7 @@ fn an_existing_node_or_cluster_observes_and_runs_without_security_until_it_enfor
             s.set_mode(SecurityMode::Enforce).await;
             s.kill(1);
             s.assert_needs_security(1).await;
-            s.start_with(1, with_security);
+            s.start_with(1, observing);
             s.wait_ready_and_never_open().await;
 
             s.set_mode(SecurityMode::Off).await;
@@ -162,7 +222,7 @@ fn a_restart_with_security_does_not_wait_for_nodes_that_cannot_confirm_the_featu
         s.backend.sleep(10 * SECOND).await;
         s.kill(5);
         s.backend.sleep(10 * SECOND).await;
-        s.restart_with(4, with_security).await;
+        s.restart_with(4, observing).await;
         assert!(s.tables(4).mode().is_none() && s.is_open(4).await);
         s.start(5);
         s.wait("it observes", async || (s.tables(4).mode() == Some(SecurityMode::Observe)).then_some(()))
@@ -179,7 +239,7 @@ fn a_new_or_replaced_node_follows_an_unsecured_cluster() {
                 s.kill(id);
                 s.machine(id).replace_disk();
             }
-            s.start_with(id, with_security);
+            s.start_with(id, observing);
             s.wait_ready().await;
             s.backend.sleep(SECOND).await;
             assert_eq!(s.tables(id).mode(), Some(SecurityMode::Observe));

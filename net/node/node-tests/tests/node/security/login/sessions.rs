@@ -124,6 +124,23 @@ fn a_token_names_the_user_and_its_expiry_ends_the_session() {
 }
 
 #[test]
+fn a_token_is_a_super_user_only_if_it_is_listed() {
+    let login = || LoginConfig { oauth_super_users: "ops, lead".to_owned(), ..(with_oauth().login)() };
+    run(4, Setup { login, ..with_oauth() }, |s| async move {
+        let refusal = s.native_anonymous(1, 0).await.login(&token(&s, 1, ADMIN, 60)).await.unwrap_err();
+        assert!(refusal.message.contains("oauth_super_users"), "{refusal}");
+        for (name, is_listed) in [("lead", true), ("app", false)] {
+            let client = s.native_anonymous(1, 0).await;
+            client.login(&token(&s, 1, name, 60)).await.unwrap();
+            assert!(client.call(&StatusRequest {}).await.is_err(), "the list promotes no user");
+            let principal = format!("User:{name}");
+            s.change(&flumen_wire::node::SetSuperUserRequest { principal, is_super_user: true }).await;
+            assert_eq!(matches!(client.try_call(&StatusRequest {}).await, Some(Ok(_))), is_listed);
+        }
+    });
+}
+
+#[test]
 fn a_bad_token_gets_a_status_and_then_the_cause() {
     run(5, with_oauth(), |s| async move {
         let kafka = s.kafka_anonymous(1).await;
