@@ -4,7 +4,9 @@
 
 use crate::addresses::{Names, try_each};
 use crate::directory::shard_spec;
+use crate::join::{InquiryResponse, inquire_about_claim};
 use crate::peers::PeerLinks;
+use crate::replace::FINAL_REFUSAL;
 use crate::{Advertised, NodeConfig};
 use flumen_engine::metadata::Address;
 use flumen_io::IoBackend;
@@ -12,7 +14,7 @@ use flumen_log::superblock::{FEATURES_KNOWN, FEATURES_OF_MEMBERS, Member, Superb
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_peers::{Identity, Roster, Secret, introduce, verify_membership};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -38,6 +40,9 @@ pub struct ClusterConfig {
     /// Seed nodes through which an empty directory joins. With no seeds and no `members`, the node starts a
     /// cluster that others can join.
     pub join: Vec<Address>,
+    /// An empty directory may discard the sole replicas of the node that it replaces, and may take that node's
+    /// id at another address.
+    pub accepts_loss: bool,
     /// The node's failure domain; empty if unknown.
     pub rack: String,
     /// The advertised peer address, if `members` does not give it.
@@ -67,16 +72,17 @@ pub(crate) fn advertised_address(advertised: Option<&Advertised>, at: SocketAddr
 }
 
 /// The identity that a node presents to its peers.
-pub(crate) fn identity(configured: Option<NodeId>, superblock: &Superblock) -> Identity {
+pub(crate) fn identity(cluster: &ClusterConfig, superblock: &Superblock) -> Identity {
     Identity {
         cluster: superblock.member.is_some().then_some(superblock.cluster_id),
-        node: superblock.member.as_ref().map(|member| member.node).or(configured),
+        node: superblock.member.as_ref().map(|member| member.node).or(cluster.node),
         directory: superblock.directory_id,
         shards: superblock.shards,
         batch_bytes_max: flumen_engine::batch_bytes_max(superblock.journal_file_bytes) as u32,
         // The directory has enabled the cluster's features.
         features_needed: superblock.features & !FEATURES_OF_MEMBERS,
         features_known: FEATURES_KNOWN,
+        accepts_loss: cluster.accepts_loss && superblock.member.is_none(),
     }
 }
 
@@ -159,15 +165,21 @@ async fn form_cluster<B: IoBackend>(
     is_stopping: impl Fn() -> bool,
 ) -> Result<(uuid::Uuid, Member)> {
     let responses = keep_identifying(backend, cluster, roster);
+    let mut logged = BTreeSet::new();
     for attempt in 0u32.. {
         backend.sleep(if attempt == 0 { FIRST_RESPONSE_TIME } else { RETRY_INTERVAL }).await;
         let latest = responses.borrow().clone();
         let absent = latest.values().find_map(|response| response.clone().err());
         let identified =
             latest.into_iter().filter_map(|(node, response)| Some((node, response.ok()?))).collect();
-        refuse_if_removed(backend, cluster, roster, &identified).await?;
+        let obstacle = check_claim(backend, cluster, roster, &identified).await?;
         match agree_on_cluster(backend, roster, identified, absent).await {
             Ok(agreed) => return Ok(agreed),
+            Err(_) if let Some(error) = obstacle => {
+                if logged.insert(error.message.clone()) {
+                    tracing::warn!(%error, "failed to take over the node id; retrying");
+                }
+            }
             Err(error) if attempt.is_multiple_of(LOG_EVERY_ATTEMPTS) => {
                 tracing::info!(
                     %error,
@@ -251,24 +263,32 @@ async fn identify<B: IoBackend>(
     try_each(resolver, at, introduce_at).await
 }
 
-/// Fails if a member says that this node's id was removed from the cluster. It would wait forever.
-async fn refuse_if_removed<B: IoBackend>(
+/// Asks a member of an existing cluster why this directory does not get its node id, and returns a reason that
+/// may pass.
+///
+/// # Errors
+/// The id was removed, or the refusal is final. The node would wait forever.
+async fn check_claim<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
     roster: &Roster,
     identified: &Identified,
-) -> Result<()> {
+) -> Result<Option<Error>> {
     let member = identified.values().find_map(|(address, identity)| Some((*address, identity.cluster?)));
-    let Some(member) = member else { return Ok(()) };
-    if !crate::join::was_removed(backend, cluster, roster, member).await {
-        return Ok(());
-    }
-    let message = format!(
-        "node {} was removed from its cluster, and its id is never used again; start it without --node and \
-         --initial-cluster, and with `--join {}`",
-        cluster.node.unwrap_or_default(),
-        member.0
-    );
+    let Some(member) = member else { return Ok(None) };
+    let node = cluster.node.unwrap_or_default();
+    let message = match inquire_about_claim(backend, cluster, roster, member).await {
+        Some(InquiryResponse::Removed) => format!(
+            "node {node} was removed from its cluster, and its id is never used again; start it without --node and \
+             --initial-cluster, and with `--join {}`",
+            member.0
+        ),
+        Some(InquiryResponse::Refused(error)) if error.code == FINAL_REFUSAL => {
+            format!("failed to start as node {node} on an empty directory: {error}")
+        }
+        Some(InquiryResponse::Refused(error)) if error.code == Code::Busy => return Ok(Some(error)),
+        _ => return Ok(None),
+    };
     Err(Error::new(Code::InvalidSetting, message))
 }
 

@@ -111,7 +111,7 @@ impl<B: IoBackend> CoreShards<B> {
     pub(crate) async fn wait_for_confirmation(&self, is_new: bool) {
         if let (Some(check), Some(peers)) = (&self.old_copies, &self.peers)
             && !is_new
-            && self.first_shard().view().nodes().len() > 1
+            && (self.first_shard().view().nodes().len() > 1 || check.has_join())
         {
             let controller = self.first_shard().controller();
             let has_diverged = || controller.as_ref().is_some_and(|one| one.metadata.has_diverged());

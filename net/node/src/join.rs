@@ -1,7 +1,8 @@
 //! Membership inquiries, which return a node's id and the cluster's member list. An empty directory joins
 //! with one. A member sends one when it knows no controller, since all nodes that it knew may have been
 //! replaced while it was offline; this is also how it learns that it was removed. Both sides of an inquiry
-//! learn each other's current address. The response also tells a copy of a node that it is one.
+//! learn each other's current address. The response also tells a copy of a node that it is one. A node that does
+//! not know a caller from its own cluster sends an inquiry back.
 
 mod inquirer;
 mod moves;
@@ -12,6 +13,7 @@ use crate::addresses::try_each;
 use crate::cluster::ClusterConfig;
 use crate::old_copies::{Evidence, OldCopyCheck, StopReason};
 use crate::peers::PeerLinks;
+use crate::replace::DiskReplacement;
 use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Address, JoinNode, Member, MetadataView, NodeState, TopologyChange};
@@ -74,7 +76,7 @@ impl MemberList {
 
 /// The response to an inquiry. The request is the sender's advertised peer address.
 #[derive(Archive, Serialize, Deserialize, Debug)]
-enum InquiryResponse {
+pub(crate) enum InquiryResponse {
     Nodes(MemberList),
     /// The sender was removed from this cluster.
     Removed,
@@ -99,6 +101,8 @@ pub(crate) struct InquiryHandler<B: IoBackend> {
     pub(crate) shard: Weak<Shard<B>>,
     pub(crate) router: Weak<Router<B>>,
     pub(crate) old_copies: Rc<OldCopyCheck<B>>,
+    pub(crate) inquirer: Weak<Inquirer<B>>,
+    pub(crate) replacement: Rc<DiskReplacement<B>>,
 }
 
 impl<B: IoBackend> InquiryHandler<B> {
@@ -142,6 +146,12 @@ impl<B: IoBackend> InquiryHandler<B> {
         else {
             return Err(Error::new(Code::Closed, "the node is shutting down"));
         };
+        if let Some(refusal) = self.replacement.refusal_of(&identity) {
+            return Err(refusal);
+        }
+        if let Some(inquirer) = self.inquirer.upgrade() {
+            inquirer.ask_if_unknown(&identity, &address);
+        }
         let controller = shard.require_controller()?;
         let view = controller.view();
         let id = identity.node.unwrap_or_default();
@@ -163,12 +173,15 @@ impl<B: IoBackend> InquiryHandler<B> {
         };
         let join = TopologyChange::Join(JoinNode {
             member,
-            peers: address,
+            peers: address.clone(),
             rebalances: shard.live().limits.auto_balance,
         });
         let join = async move { router.call_controller(ChangeMetadata(Box::new(join.into()))).await };
         match identity.cluster {
-            None => join.await?,
+            None => {
+                self.replacement.prepare_join(&identity, &address).await?;
+                join.await?
+            }
             Some(cluster) if Some(cluster) != view.identity().map(|identity| identity.cluster) => {}
             Some(_) if is_removed_or_lost(&view, id) => return Ok(InquiryResponse::Removed),
             // The sender cannot announce its new address before the controller reaches it. The response must
@@ -208,19 +221,17 @@ async fn send_inquiry<B: IoBackend>(
     Ok(Answer { identity, response, evidence: Evidence::of(&bytes) })
 }
 
-/// Whether the member at an address knows that this node's id was removed from its cluster.
-pub(crate) async fn was_removed<B: IoBackend>(
+/// The response of the member at an address to an empty directory that claims an id of its cluster.
+pub(crate) async fn inquire_about_claim<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
     roster: &Roster,
     (address, cluster_id): (SocketAddr, Uuid),
-) -> bool {
+) -> Option<InquiryResponse> {
     // With the cluster's id, the inquiry is no request to join.
     let me = Identity { cluster: Some(cluster_id), ..roster.me() };
-    let Ok((_, bytes)) = inquire_as(backend, roster, &me, address, &inquiry_of(cluster)).await else {
-        return false;
-    };
-    matches!(rkyv::from_bytes::<InquiryResponse, Failure>(&bytes), Ok(InquiryResponse::Removed))
+    let (_, bytes) = inquire_as(backend, roster, &me, address, &inquiry_of(cluster)).await.ok()?;
+    rkyv::from_bytes::<InquiryResponse, Failure>(&bytes).ok()
 }
 
 /// Requests admission to the cluster until this node has an id.

@@ -9,7 +9,7 @@ use crate::join::{Inquirer, InquiryHandler};
 use crate::lost_replicas;
 use crate::old_copies::OldCopyCheck;
 use crate::peers::{PeerLinks, open_peer_listener, publish_members};
-use crate::replace::run_disk_replacement;
+use crate::replace::DiskReplacement;
 use crate::{Handle, Listening};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Addresses, Announcement, Command, Init, Member, MetadataView, Outcome};
@@ -77,13 +77,19 @@ impl<B: IoBackend> Membership<B> {
         let listener = open_peer_listener(backend, context, cluster, peers.roster(), channels).await?;
         context.observer.waiting_for_peers();
         let has_just_joined = superblock.member.is_none();
+        if cluster.accepts_loss && !has_just_joined {
+            tracing::warn!(
+                "--accept-loss has no effect on a member's directory; remove it, or a start on an unmounted disk \
+                 discards this node's sole replicas"
+            );
+        }
         let is_stopping = || context.handle.is_stopped();
         let superblock =
             cluster::join(backend, &context.config, cluster, &peers, superblock, is_stopping).await?;
         // A peer that sees this node's cluster id may verify its own membership immediately, so the members
         // are set first.
         peers.set_members(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
-        peers.roster().set_me(identity(cluster.node, &superblock));
+        peers.roster().set_me(identity(cluster, &superblock));
         Ok(Membership {
             superblock,
             cluster: Some(ClusterMember { config: cluster.clone(), peers, listener, has_just_joined }),
@@ -132,19 +138,21 @@ impl<B: IoBackend> Membership<B> {
         drop(backend.spawn(keep));
         let shard = Rc::downgrade(first_shard);
         let inquirer = Inquirer::new(backend, &context, &member.peers, first_shard, old_copies);
-        drop(backend.spawn(inquirer.run()));
+        drop(backend.spawn(inquirer.clone().run()));
+        let replacement = DiskReplacement::new(&context, router, member.peers.roster());
         let handler = Rc::new(InquiryHandler {
             cluster: member.config.clone(),
             peers: Rc::downgrade(&member.peers),
             shard,
             router: Rc::downgrade(router),
             old_copies: old_copies.clone(),
+            inquirer: Rc::downgrade(&inquirer),
+            replacement: replacement.clone(),
         });
         member
             .listener
             .set_inquiry_handler(move |identity, request| handler.clone().handle(identity, request));
-        let roster = member.peers.roster().clone();
-        drop(backend.spawn(run_disk_replacement(backend.clone(), context.clone(), router.clone(), roster)));
+        drop(backend.spawn(replacement.run()));
         drop(backend.spawn(bootstrap_metadata(
             backend.clone(),
             context.clone(),
@@ -180,7 +188,7 @@ impl<B: IoBackend> Membership<B> {
         let announcement = Announcement {
             node: first_shard.node(),
             directory: self.superblock.directory_id,
-            batch_bytes_max: identity(cluster.node, &self.superblock).batch_bytes_max,
+            batch_bytes_max: identity(cluster, &self.superblock).batch_bytes_max,
             rack: cluster.rack.clone(),
             addresses: Addresses { peers, native, kafka: kafka.collect() },
         };

@@ -35,7 +35,7 @@ const FILE: &str = "peer-positions.state";
 const SAVE_DELAY: Duration = Duration::from_secs(60);
 /// A start waits this long to reach a node that exchanges positions.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(300);
-/// A start that has reached a node that exchanges positions waits this long for a confirmation.
+/// A start that has reached a node that exchanges positions, or has `join`, waits this long for a confirmation.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// An election, and the proof that its winner has a majority, take less than this.
 const DIVERGENCE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -309,6 +309,11 @@ impl<B: IoBackend> OldCopyCheck<B> {
         }
     }
 
+    /// Whether the configuration names other nodes, of which an old copy's metadata may know none.
+    pub(crate) fn has_join(&self) -> bool {
+        self.context.config.cluster.as_ref().is_some_and(|cluster| !cluster.join.is_empty())
+    }
+
     /// Whether a start that has waited since `began` may still get a verdict from the other nodes.
     fn is_undecided(&self, roster: &Roster, began: Mono, has_diverged: impl Fn() -> bool) -> bool {
         let now = self.backend.now();
@@ -317,7 +322,8 @@ impl<B: IoBackend> OldCopyCheck<B> {
             // The wait is bounded, because a node must also start while all others are offline.
             let mut features = roster.peers().into_iter().filter_map(|node| roster.features_of(node));
             let has_contact = features.any(exchanges_positions);
-            let wait_max = if has_contact { CONFIRMATION_TIMEOUT } else { CONTACT_TIMEOUT };
+            let wait_max =
+                if has_contact || self.has_join() { CONFIRMATION_TIMEOUT } else { CONTACT_TIMEOUT };
             if now < began.plus(wait_max) {
                 return true;
             }

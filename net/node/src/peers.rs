@@ -45,7 +45,7 @@ impl<B: IoBackend> PeerLinks<B> {
         cluster: &ClusterConfig,
         superblock: &Superblock,
     ) -> PeerLinks<B> {
-        let mut roster = Roster::new(identity(cluster.node, superblock), cluster.secret.clone());
+        let mut roster = Roster::new(identity(cluster, superblock), cluster.secret.clone());
         if let Some(security) = &context.config.security
             && let Some(tls) = security.node.tls()
         {

@@ -5,7 +5,7 @@ use crate::replica_reports::ReplicaReports;
 use flumen_engine::metadata::{Command, MetadataView, Partition, Replica};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{ReplicaReport, ReplicaReportScope};
-use flumen_model::{Code, Error, Result};
+use flumen_model::{Code, Error, NodeId, Result};
 use flumen_rpc::Router;
 
 /// An error message names at most this many partitions.
@@ -32,6 +32,19 @@ pub(crate) fn corrupt_only_copy<'a>(
     (is_corrupt && !has_successor).then_some(only)
 }
 
+/// Whether a replica is its partition's only voter, before or after a reassignment in progress.
+fn is_sole(partition: &Partition, replica: &Replica) -> bool {
+    partition.current_voters()[..] == [replica.place()] || partition.voters() == [*replica]
+}
+
+/// The partitions whose records may be on one node alone, as `topic/number`.
+pub fn sole_replicas(view: &MetadataView, node: NodeId) -> Vec<String> {
+    let all = view.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
+    all.filter(|(_, one)| one.replicas.iter().any(|replica| replica.node == node && is_sole(one, replica)))
+        .map(|(topic, one)| format!("{}/{}", topic.name, one.number))
+        .collect()
+}
+
 /// Whether a command gives a replica up, and the operator has not accepted a loss.
 fn disowns(command: &Command, view: &MetadataView, partition: &Partition, replica: &Replica) -> bool {
     match command {
@@ -43,10 +56,9 @@ fn disowns(command: &Command, view: &MetadataView, partition: &Partition, replic
                 && view.drive(replica.place()).generation < change.state.generation
         }
         Command::ReplaceNode(new) => {
-            // A sole voter's records are lost with its disk, and waiting would not bring them back.
-            let is_sole =
-                partition.current_voters()[..] == [replica.place()] || partition.voters() == [*replica];
-            if new.id != replica.node || is_sole {
+            // A sole voter's records are lost with its disk, and waiting would not bring them back. The
+            // node that sends the command has checked that the operator accepts that.
+            if new.id != replica.node || is_sole(partition, replica) {
                 return false;
             }
 

@@ -18,6 +18,7 @@ mod recover;
 mod replica_reports;
 mod service;
 
+pub use complete_copies::sole_replicas;
 pub use reassignment_manager::ReassignmentManager;
 pub use recover::recover;
 pub use service::ControllerService;

@@ -18,6 +18,7 @@ const ME: Identity = Identity {
     batch_bytes_max: 1 << 20,
     features_needed: 0,
     features_known: 0,
+    accepts_loss: false,
 };
 
 /// One frame, as a fuzz seed.

@@ -14,6 +14,8 @@ const VERSIONS: (u16, u16) = (1, 1);
 
 /// The flag of a node that supports TLS.
 const SECURED: u8 = 1;
+/// The flag of [`Identity::accepts_loss`].
+const ACCEPTS_LOSS: u8 = 2;
 
 /// The size of a greeting.
 pub(crate) const GREETING_BYTES: usize = size_of::<Greeting>();
@@ -73,7 +75,7 @@ impl Greeting {
             node: me.node.map_or(0, |node| node.0).into(),
             batch_bytes_max: me.batch_bytes_max.into(),
             shards: me.shards.into(),
-            flags: 0,
+            flags: if me.accepts_loss { ACCEPTS_LOSS } else { 0 },
             reserved: [0; 5],
             nonce,
         }
@@ -81,7 +83,7 @@ impl Greeting {
 
     /// Announces whether this node supports TLS.
     pub(crate) fn with_secured(self, is_secured: bool) -> Greeting {
-        Greeting { flags: if is_secured { SECURED } else { 0 }, ..self }
+        Greeting { flags: self.flags & !SECURED | if is_secured { SECURED } else { 0 }, ..self }
     }
 
     pub(crate) fn is_secured(&self) -> bool {
@@ -115,6 +117,7 @@ impl Greeting {
             batch_bytes_max: self.batch_bytes_max.get(),
             features_needed: self.features_needed.get(),
             features_known: self.features_known.get(),
+            accepts_loss: self.flags & ACCEPTS_LOSS != 0,
         }
     }
 

@@ -27,6 +27,8 @@ pub struct Identity {
     pub features_needed: u64,
     /// The bit set of features that it supports; 0 in the first release with clusters.
     pub features_known: u64,
+    /// It is no member yet, and the operator allows it to discard what only the directory that it replaces has.
+    pub accepts_loss: bool,
 }
 
 /// A member of the cluster.
@@ -231,8 +233,7 @@ impl Roster {
             Some(member) if member.directory == identity.directory => Ok(member),
             Some(member) => Err(not_a_member(format!(
                 "node {node} is registered with data directory {}, but this one is {}: start it with \
-                 its own directory; an empty directory takes over the id after the node has been \
-                 offline for a few seconds",
+                 its own directory, or see \"Replace a lost disk\" in docs/recovery.md",
                 member.directory, identity.directory
             ))),
             None => Err(not_a_member(format!("node {node} is not a member of this cluster; join it first"))),

@@ -137,6 +137,7 @@ fn identity(node: u32) -> Identity {
         batch_bytes_max: 1 << 20,
         features_needed: 0,
         features_known: 15,
+        accepts_loss: false,
     }
 }
 

@@ -8,12 +8,13 @@ use crate::cluster::ClusterConfig;
 use crate::old_copies::{Evidence, OldCopyCheck, StopReason};
 use crate::peers::PeerLinks;
 use flumen_engine::Shard;
-use flumen_engine::metadata::{Address, MetadataView};
+use flumen_engine::metadata::{Address, Metadata, MetadataView};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
-use flumen_model::{Code, Error, RaftGroupId};
-use flumen_peers::inquire;
+use flumen_model::{Code, Error, NodeId, RaftGroupId};
+use flumen_peers::{Identity, inquire};
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -39,6 +40,9 @@ pub(crate) struct Inquirer<B: IoBackend> {
     /// Addresses from the latest response that are not in the local metadata. They count only once a node
     /// responds there.
     hints: RefCell<Vec<Address>>,
+    /// The unknown callers that have got an inquiry since the last check. Two nodes that do not know each other
+    /// would otherwise ask in a loop.
+    asked_callers: RefCell<BTreeSet<NodeId>>,
     old_copies: Rc<OldCopyCheck<B>>,
 }
 
@@ -56,6 +60,7 @@ impl<B: IoBackend> Inquirer<B> {
             peers: peers.clone(),
             shard: Rc::downgrade(shard),
             hints: RefCell::default(),
+            asked_callers: RefCell::default(),
             old_copies: old_copies.clone(),
         })
     }
@@ -74,6 +79,7 @@ impl<B: IoBackend> Inquirer<B> {
             if is_removed_or_lost(&view, shard.node()) {
                 return self.stop(self.removed());
             }
+            self.asked_callers.take();
             let targets = self.targets(cluster, &shard, &view, turn);
             let is_outvoted = shard.controller().is_some_and(|controller| controller.metadata.is_outvoted());
             drop(shard);
@@ -100,6 +106,29 @@ impl<B: IoBackend> Inquirer<B> {
         }
     }
 
+    /// Sends an inquiry to a caller from this cluster that the metadata does not know. This node may lag, or be
+    /// an old copy that knows none of the current members. The caller may also just have joined, so only its
+    /// response counts.
+    pub(crate) fn ask_if_unknown(self: &Rc<Self>, caller: &Identity, at: &Address) {
+        let (Some(cluster), Some(view), Some(id)) = (&self.context.config.cluster, self.view(), caller.node)
+        else {
+            return;
+        };
+        let is_unknown = match view.node(id) {
+            // To a node that a member has confirmed, such a caller is a replaced or an empty directory.
+            Some(known) => known.directory != caller.directory && !self.old_copies.is_confirmed(),
+            None => !view.is_removed(id),
+        };
+        if is_unknown
+            && caller.cluster == self.peers.roster().me().cluster
+            && self.asked_callers.borrow_mut().insert(id)
+        {
+            for address in cluster.resolver.resolve_all(&at.host, at.port) {
+                drop(self.backend.spawn(self.clone().inquire(address, view.clone())));
+            }
+        }
+    }
+
     /// Asks all other nodes, until heartbeats confirm this process. Only one of two copies gets those.
     async fn probe(self: Rc<Self>) {
         for _ in 0..PROBES {
@@ -113,7 +142,7 @@ impl<B: IoBackend> Inquirer<B> {
 
     fn inquire_all(self: &Rc<Self>) {
         let Some(view) = self.view() else { return };
-        for address in self.peer_addresses() {
+        for address in BTreeSet::from_iter(self.peer_addresses().into_iter().chain(self.join_addresses())) {
             drop(self.backend.spawn(self.clone().inquire(address, view.clone())));
         }
     }
@@ -126,6 +155,11 @@ impl<B: IoBackend> Inquirer<B> {
         let roster = self.peers.roster();
         let members = roster.peers().into_iter().filter_map(|node| roster.member(node));
         members.flat_map(|member| member.addresses).collect()
+    }
+
+    fn join_addresses(&self) -> Vec<SocketAddr> {
+        let Some(cluster) = &self.context.config.cluster else { return Vec::new() };
+        cluster.join.iter().flat_map(|at| cluster.resolver.resolve_all(&at.host, at.port)).collect()
     }
 
     /// The addresses to which an inquiry should be sent now.
@@ -165,6 +199,10 @@ impl<B: IoBackend> Inquirer<B> {
         let Ok(answer) = send_inquiry(&self.backend, cluster, self.peers.roster(), address).await else {
             return;
         };
+        // `join` may name this node too, whose own response proves nothing.
+        if answer.identity.directory == self.peers.roster().me().directory {
+            return;
+        }
         if let Some(reason) = self.judge(cluster, &answer, sent_at).await {
             return self.stop_as_copy(&[address], reason).await;
         }
@@ -186,9 +224,14 @@ impl<B: IoBackend> Inquirer<B> {
                     })
                 });
                 self.hints.replace(moved.collect());
-                self.peers.update_member_list(member_list);
+                // An old copy that runs alone can reach a higher version than the cluster.
+                if member_list.number_of(self.peers.roster().me().directory).is_some() {
+                    self.peers.update_member_list(member_list);
+                }
             }
-            InquiryResponse::Nodes(MemberList { cluster, .. }) if view.nodes().len() == 1 => {
+            InquiryResponse::Nodes(MemberList { cluster, .. })
+                if view.nodes().len() == 1 && self.join_addresses().contains(&address) =>
+            {
                 let data = self.context.config.data.display();
                 self.stop(format!(
                     "{data} belongs to a cluster of its own and cannot join cluster {cluster}; give \
@@ -220,11 +263,29 @@ impl<B: IoBackend> Inquirer<B> {
         if let Some(reason) = self.old_copies.judge(answer.evidence.as_ref()?, sent_at) {
             return Some(reason);
         }
+        // The positions come first, because their verdict outlasts this process.
+        if self.old_copies.is_accepted() && self.has_forgotten(answer) {
+            return Some(StopReason::Diverged);
+        }
         // Two copies that start together can each be confirmed by another node. The one that is not listed yields.
         let elsewhere = listed?.address.as_ref().filter(|address| **address != cluster.own_address())?;
         let must_yield = self.old_copies.is_confirmed()
             && self.old_copies.must_yield_to(self.inquire_copy(cluster, elsewhere)).await;
         must_yield.then_some(StopReason::Duplicate)
+    }
+
+    /// Whether a member responds that this node has never admitted, although it is the only voter of its
+    /// metadata. Such a node cannot lag, so it has lost that part of its history.
+    fn has_forgotten(&self, answer: &Answer) -> bool {
+        let (Some(shard), InquiryResponse::Nodes(list)) = (self.shard.upgrade(), &answer.response) else {
+            return false;
+        };
+        let latest = shard.controller().and_then(|controller| controller.metadata.read(Metadata::view).ok());
+        let Some((view, responder)) = latest.zip(list.number_of(answer.identity.directory)) else {
+            return false;
+        };
+        let is_only_voter = view.nodes().iter().all(|node| node.votes == (node.id == shard.node()));
+        is_only_voter && view.node(responder).is_none() && !view.is_removed(responder)
     }
 
     /// The response of a process at an address, if it has this node's identity.

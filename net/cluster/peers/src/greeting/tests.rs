@@ -11,6 +11,7 @@ fn identity(cluster: u128, node: u32) -> Identity {
         batch_bytes_max: 1 << 20,
         features_needed: 0,
         features_known: 0,
+        accepts_loss: false,
     }
 }
 
@@ -41,6 +42,13 @@ fn a_greeting_carries_required_and_supported_features() {
     let greeting = Greeting::new(&me, Purpose::Introduction, [9; 32]);
     assert_eq!(greeting.bytes()[16..32], [8, 0, 0, 0, 0, 0, 0, 0, 0x0f, 1, 0, 0, 0, 0, 0, 0]);
     assert_eq!(Greeting::read(greeting.bytes()).map(|read| read.identity()), Ok(me));
+}
+
+#[test]
+fn a_greeting_carries_an_accepted_loss_beside_its_tls_flag() {
+    let me = Identity { accepts_loss: true, ..identity(0, 1) };
+    let greeting = Greeting::new(&me, Purpose::Introduction, [9; 32]).with_secured(true);
+    assert_eq!((greeting.bytes()[74], greeting.identity()), (3, me));
 }
 
 #[test]

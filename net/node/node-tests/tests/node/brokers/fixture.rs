@@ -126,6 +126,7 @@ impl Three {
             node: Some(NodeId(id as u32)),
             join: Vec::new(),
             rack: String::new(),
+            accepts_loss: false,
             listen: node.machine.address(PEERS),
             members: members.collect(),
             peer_advertised: None,

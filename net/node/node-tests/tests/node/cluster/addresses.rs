@@ -9,7 +9,7 @@ use flumen_node::{Address, Advertised, NodeConfig};
 
 impl Nodes {
     /// Starts a node at a peer port, with `--join` set to the addresses that some nodes have at that port.
-    fn start_joining(&self, node: usize, port: u16, seeds: &[usize]) {
+    pub fn start_joining(&self, node: usize, port: u16, seeds: &[usize]) {
         let at = |seed: &usize| Address { host: self.machine(*seed).ip().to_string(), port };
         self.start_with(node, |config| {
             let cluster = config.cluster.as_mut().unwrap();

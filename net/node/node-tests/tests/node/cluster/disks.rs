@@ -1,13 +1,14 @@
 //! Tests of a node that loses its disk and restarts with an empty one under its old number.
 
 use crate::cluster::client::{describe, fetch};
-use crate::cluster::nodes::{Nodes, ms};
+use crate::cluster::nodes::{Nodes, PEERS, ms};
 use crate::cluster::{codes, each};
 use crate::common::position_of;
 use crate::common::values_of;
 use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{FetchResponse, MetadataResponse};
+use flumen_node::{Advertised, ClusterConfig};
 use std::time::Duration;
 
 /// After this long a new disk has all data, votes, and leads its preferred partitions.
@@ -19,6 +20,27 @@ impl Nodes {
         self.kill(node);
         self.machine(node).replace_disk();
         self.start(node);
+    }
+
+    /// Starts a node with `--accept-loss`.
+    pub fn start_accepting_loss(&self, node: usize) {
+        self.start_with(node, |config| config.cluster.as_mut().unwrap().accepts_loss = true);
+    }
+
+    /// Starts the fourth machine with the configuration of node 3, and an empty directory.
+    fn start_empty_clone(&self, accepts_loss: bool) {
+        let third = self.config(2).cluster.unwrap();
+        self.start_with(3, |config| {
+            let listen = self.machine(3).address(PEERS);
+            config.cluster = Some(ClusterConfig { listen, accepts_loss, ..third });
+        });
+    }
+
+    /// Creates the topic `one` with a record on one node alone.
+    pub async fn create_sole_replica(&self, id: u32) {
+        self.create("one", 1, 1).await;
+        self.run_operation(self.reassignment_of("one", &[id]).await).await;
+        self.produce("one", 0, "v").await;
     }
 
     /// A partition's leader epoch.
@@ -117,7 +139,9 @@ fn a_single_replica_partition_is_recreated_with_a_higher_epoch_when_its_disk_is_
         for partition in 0..3 {
             before.push(nodes.epoch_of("single", partition).await);
         }
-        nodes.lose_disk(lost);
+        nodes.kill(lost);
+        nodes.machine(lost).replace_disk();
+        nodes.start_accepting_loss(lost);
         nodes.wait_ready().await;
         for (partition, before) in before.into_iter().enumerate() {
             nodes.produce("single", partition as i32, "after").await;
@@ -128,6 +152,87 @@ fn a_single_replica_partition_is_recreated_with_a_higher_epoch_when_its_disk_is_
             let now = nodes.epoch_of("single", partition).await;
             assert!(now >= before, "clients refuse epoch {now} after {before}");
         }
+    });
+}
+
+#[test]
+fn an_empty_directory_discards_a_sole_replica_only_with_accept_loss() {
+    // Node 3 is an initial member, and node 4 has joined.
+    for node in [2, 3] {
+        each(1, move |nodes| async move {
+            nodes.within.set(ms(10_000));
+            nodes.let_join(3).await;
+            nodes.create_sole_replica(node as u32 + 1).await;
+            nodes.kill(node);
+            let intact = nodes.machine(node).world().copy();
+            nodes.machine(node).replace_disk();
+            nodes.start(node);
+            let refusal = nodes.final_error(node).await;
+            assert!(refusal.contains("one/0") && refusal.contains("--accept-loss"), "{refusal}");
+            assert!(nodes.is_warned_of("an empty directory was refused").await);
+            nodes.backend.sleep(ms(15_000)).await;
+            let refused = nodes.machine(node).world().copy();
+            nodes.start_on_copy(node, &intact);
+            nodes.wait_ready().await;
+            assert_eq!(nodes.count("one").await, 1);
+
+            nodes.kill(node);
+            nodes.machine(node).world().copy_disk_from(&refused);
+            nodes.start_accepting_loss(node);
+            nodes.wait_ready().await;
+            nodes.produce("one", 0, "new").await;
+            assert_eq!(nodes.replica_nodes("one").await, [node as u32 + 1]);
+            nodes.backend.sleep(ms(2_000)).await;
+            assert!(nodes.is_warned_of("have lost their only replica").await);
+            nodes.kill(node);
+            nodes.start(node);
+            nodes.wait_ready().await;
+            nodes.produce("one", 0, "after a restart").await;
+        });
+    }
+}
+
+#[test]
+fn no_flag_replaces_a_node_that_responds() {
+    for accepts_loss in [false, true] {
+        each(1, move |nodes| async move {
+            nodes.start_empty_clone(accepts_loss);
+            assert!(nodes.final_error(3).await.contains("node 3 responds at 10.0.0.3"));
+            assert!(nodes.is_warned_of("node 3 responds at").await);
+
+            nodes.start_with(3, |config| {
+                let cluster = config.cluster.as_mut().unwrap();
+                cluster.accepts_loss = accepts_loss;
+                cluster.peer_advertised = Some(Advertised { host: "10.0.0.3".to_owned(), port: None });
+            });
+            assert!(nodes.final_error(3).await.contains("node 3 responds at 10.0.0.3"));
+            nodes.wait_ready().await;
+        });
+    }
+}
+
+#[test]
+fn an_empty_directory_at_another_address_takes_over_only_with_accept_loss() {
+    each(1, |nodes| async move {
+        nodes.create_filled("t", 3, 2).await;
+        nodes.kill(2);
+        nodes.start_empty_clone(false);
+        nodes.backend.sleep(ms(25_000)).await;
+        assert!(!nodes.is_ready(3));
+        nodes.start(2);
+        assert!(nodes.final_error(3).await.contains("node 3 responds"));
+        nodes.wait_ready().await;
+
+        nodes.kill(2);
+        let third = nodes.config(2).cluster.unwrap();
+        nodes.start_with(3, |config| {
+            let listen = nodes.machine(3).address(PEERS);
+            let peer_advertised = Some(Advertised { host: listen.ip().to_string(), port: None });
+            config.cluster = Some(ClusterConfig { listen, peer_advertised, accepts_loss: true, ..third });
+        });
+        nodes.wait_ready().await;
+        nodes.backend.sleep(REBUILT_AFTER).await;
+        assert_eq!(nodes.ends(3).await, nodes.ends(0).await);
     });
 }
 

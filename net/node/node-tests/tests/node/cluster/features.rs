@@ -85,6 +85,7 @@ fn unknown_node(features_known: u64) -> Identity {
         batch_bytes_max: 1 << 20,
         features_needed: 0,
         features_known,
+        accepts_loss: false,
     }
 }
 

@@ -190,7 +190,9 @@ fn readers_skip_nothing_after_the_only_replica_lost_its_disk() {
         nodes.write_both((0..OLD).map(|number| format!("old {number}"))).await;
         assert_eq!(nodes.acquire().await, 0);
         nodes.commit_old_offset().await;
-        nodes.lose_disk(2);
+        nodes.kill(2);
+        nodes.machine(2).replace_disk();
+        nodes.start_accepting_loss(2);
         nodes.wait_ready().await;
 
         let events = nodes.partition_of("events").await;

@@ -101,6 +101,7 @@ fn config_of(machines: &[ClusterMachine], node: usize) -> NodeConfig {
         node: (node < 3).then_some(NodeId(node as u32 + 1)),
         join: machines[..node].iter().filter(|_| node >= 3).map(at).collect(),
         rack: String::new(),
+        accepts_loss: false,
         listen: machines[node].address(PEERS),
         members: members.collect::<BTreeMap<_, _>>(),
         peer_advertised: None,

@@ -1,11 +1,14 @@
 //! Nodes that start on an old copy of their directory.
 
-use super::each;
-use super::nodes::{NATIVE, Nodes, ms};
+use super::nodes::{NATIVE, Nodes, PEERS, ms};
+use super::{each, each_unstarted};
 use crate::common::NativeClient;
 use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
-use flumen_model::Result;
+use flumen_kafka::Api;
+use flumen_kafka::messages::MetadataResponse;
+use flumen_model::cluster::AdminOperation;
+use flumen_model::{NodeId, Result};
 use flumen_node::DataPaths;
 use std::sync::{Arc, OnceLock};
 
@@ -42,6 +45,19 @@ impl Nodes {
             warned.extend(self.shard_status(node, 0).await.contains(r#""lost_writes":true"#).then_some(node));
         }
         warned
+    }
+
+    /// Grows a cluster of three from node 1, stops that node, and puts its disk back to the time when it was alone.
+    async fn return_first_node_to_its_time_alone(&self) {
+        self.grow_to(1).await;
+        self.create_filled("t", -1, 1).await;
+        self.stop(0).await;
+        let copy = self.machine(0).world().copy();
+        self.grow_to(3).await;
+        self.produce("t", 0, "v").await;
+        self.backend.sleep(ms(2_000)).await;
+        self.stop(0).await;
+        self.machine(0).world().copy_disk_from(&copy);
     }
 
     /// The node of a new sole replica, and a copy of its disk that lacks one record.
@@ -203,5 +219,68 @@ fn a_replica_whose_records_an_undetected_copy_has_lost_stays_out_and_counts_as_n
         nodes.backend.sleep(ms(8_000)).await;
         assert_eq!(Vec::from_iter(nodes.ends(0).await.into_values().map(|end| end.0)), [5]);
         assert!(nodes.report(0).await.shards[usize::from(shard)].status.as_ref().unwrap().diverged > 0);
+    });
+}
+
+#[test]
+fn a_copy_that_knows_no_other_member_stops_when_one_calls() {
+    each_unstarted(2, |nodes| async move {
+        nodes.return_first_node_to_its_time_alone().await;
+        // Without its marker, the copy is no longer compared with the remembered positions.
+        for cause in ["is an old copy", "has another history"] {
+            let began = nodes.backend.now();
+            nodes.start_joining(0, PEERS, &[]);
+            let error = nodes.final_error(0).await;
+            assert!(error.contains(cause) && nodes.backend.now().since(began) < ms(10_000), "{error}");
+            let _ = nodes.machine(0).world().remount(nodes.config(0).data.join("old-copy"), "/accepted");
+        }
+        nodes.wait_ready().await;
+        assert_eq!(nodes.count("t").await, 2);
+    });
+}
+
+#[test]
+fn a_copy_that_knows_no_other_member_asks_the_nodes_in_join_before_it_serves() {
+    each_unstarted(2, |nodes| async move {
+        nodes.return_first_node_to_its_time_alone().await;
+        nodes.start_joining(0, PEERS, &[0, 1, 2]);
+        assert!(!nodes.serves_before_failure(0).await);
+        assert!(nodes.final_error(0).await.contains("is an old copy"));
+    });
+}
+
+#[test]
+fn a_start_does_not_wait_long_for_offline_nodes_in_join() {
+    each_unstarted(1, |nodes| async move {
+        nodes.grow_to(1).await;
+        nodes.stop(0).await;
+        nodes.cut_off(0);
+        nodes.start_joining(0, PEERS, &[1, 2]);
+        assert!(nodes.cluster.until(ms(5_000), || nodes.is_ready(0)).await);
+    });
+}
+
+#[test]
+fn a_lagging_node_that_knows_no_current_member_rejoins_when_one_calls() {
+    each(1, |nodes| async move {
+        nodes.create_filled("t", -1, 3).await;
+        nodes.kill(2);
+        for (new, old) in [(3, 0), (4, 1)] {
+            nodes.let_join(new).await;
+            nodes.backend.sleep(ms(10_000)).await;
+            if new == 3 {
+                nodes.let_join(5).await;
+            }
+            nodes.admin_operation(AdminOperation::Remove(NodeId(old as u32 + 1), true)).await.unwrap();
+            assert!(nodes.final_error(old).await.contains("was removed"));
+        }
+        nodes.start(2);
+        nodes.backend.sleep(ms(10_000)).await;
+        assert!(nodes.is_ready(2));
+        nodes.create("later", 1, -1).await;
+        nodes.backend.sleep(ms(1_000)).await;
+        let request = super::client::describe("later");
+        let known: MetadataResponse = nodes.call_node(2, Api::Metadata, 9, &request).await.unwrap();
+        assert_eq!(known.topics[0].partitions.len(), 1);
     });
 }

@@ -160,7 +160,7 @@ fn an_only_replica_lost_during_its_reassignment_is_reported_and_recovered_on_req
         nodes.backend.sleep(ms(2_000)).await;
         nodes.kill(0);
         nodes.machine(0).replace_disk();
-        nodes.start(0);
+        nodes.start_accepting_loss(0);
         nodes.wait_ready().await;
         nodes.wait_blocked_by("cluster recover").await;
         let losses = nodes.recover(&[], true).await.unwrap();

@@ -7,20 +7,13 @@ use flumen_model::NodeId;
 use flumen_model::cluster::AdminOperation;
 
 impl Nodes {
-    /// Creates the topic `one` with a record on node 3 alone.
-    async fn create_on_third_node(&self) {
-        self.create("one", 1, 1).await;
-        self.run_operation(self.reassignment_of("one", &[3]).await).await;
-        self.produce("one", 0, "v").await;
-    }
-
     /// Starts node 3 on the fourth machine, with a copy of its disk.
     fn start_copy_of_third_node(&self) {
         self.machine(3).world().copy_disk_from(&self.machine(2).world().copy());
         self.start(3);
     }
 
-    async fn is_warned_of(&self, words: &str) -> bool {
+    pub async fn is_warned_of(&self, words: &str) -> bool {
         let mut is_warned = false;
         for node in (0..4).filter(|node| self.runs(*node)) {
             is_warned |= self.shard_status(node, 0).await.contains(words);
@@ -40,7 +33,7 @@ impl Nodes {
 #[test]
 fn the_old_machine_of_a_moved_node_stops_and_the_status_names_it() {
     each(2, |nodes| async move {
-        nodes.create_on_third_node().await;
+        nodes.create_sole_replica(3).await;
         nodes.stop(2).await;
         nodes.start_copy_of_third_node();
         nodes.wait_ready().await;
@@ -59,7 +52,7 @@ fn the_old_machine_of_a_moved_node_stops_and_the_status_names_it() {
 #[test]
 fn a_clone_of_an_idle_running_node_stops_and_the_original_does_not() {
     each(2, |nodes| async move {
-        nodes.create_on_third_node().await;
+        nodes.create_sole_replica(3).await;
         nodes.backend.sleep(ms(10_000)).await;
         nodes.start_copy_of_third_node();
         nodes.refusal(3).await;
@@ -73,7 +66,7 @@ fn a_clone_of_an_idle_running_node_stops_and_the_original_does_not() {
 #[test]
 fn a_node_that_was_cut_off_during_its_move_stops() {
     each(2, |nodes| async move {
-        nodes.create_on_third_node().await;
+        nodes.create_sole_replica(3).await;
         nodes.backend.sleep(ms(10_000)).await;
         nodes.cut_off(2);
         nodes.start_copy_of_third_node();
@@ -91,7 +84,7 @@ fn a_frozen_node_stops_as_soon_as_it_resumes_even_if_its_successor_is_down() {
     for is_successor_down in [false, true] {
         each(2, move |nodes| async move {
             nodes.within.set(ms(10_000));
-            nodes.create_on_third_node().await;
+            nodes.create_sole_replica(3).await;
             nodes.backend.sleep(ms(10_000)).await;
             let frozen = nodes.clone();
             let pause = nodes.backend.spawn(async move { frozen.pause(2, ms(30_000)).await });
@@ -119,7 +112,7 @@ fn the_old_machine_stops_when_all_machines_boot_together_soon_after_a_move() {
     for order in [[2, 0, 1, 3], [0, 1, 2, 3], [2, 3, 0, 1]] {
         each(2, move |nodes| async move {
             nodes.within.set(ms(10_000));
-            nodes.create_on_third_node().await;
+            nodes.create_sole_replica(3).await;
             nodes.stop(2).await;
             nodes.start_copy_of_third_node();
             nodes.wait_ready().await;
@@ -152,12 +145,12 @@ fn a_deleted_superblock_is_reported_while_the_node_still_serves() {
 #[test]
 fn a_replaced_disk_warns_of_its_sole_replicas_and_no_longer_serves() {
     each(1, |nodes| async move {
-        nodes.create_on_third_node().await;
+        nodes.create_sole_replica(3).await;
         nodes.stop(2).await;
         let disk = nodes.machine(2).world();
         let intact = disk.copy();
         nodes.machine(2).replace_disk();
-        nodes.start(2);
+        nodes.start_accepting_loss(2);
         nodes.wait_ready().await;
         nodes.backend.sleep(ms(5_000)).await;
         let list = nodes.config(2).data.join("lost-replicas");

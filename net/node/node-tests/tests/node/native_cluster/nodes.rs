@@ -70,6 +70,7 @@ impl Nodes {
             node: Some(NodeId(node as u32 + 1)),
             join: Vec::new(),
             rack: String::new(),
+            accepts_loss: false,
             listen: machine.address(PEERS),
             members: (1..).map(NodeId).zip(self.machines.iter().map(at)).collect(),
             peer_advertised: None,

@@ -159,6 +159,7 @@ impl Secured {
             members: initial.clone().filter(|_| is_initial).map(|id| (NodeId(id), at(id))).collect(),
             join: initial.filter(|_| !is_initial).map(at).collect(),
             rack: String::new(),
+            accepts_loss: false,
             peer_advertised: None,
             native_advertised: None,
             secret: Some(Secret::from_file(b"known to all nodes").unwrap()),
