@@ -138,6 +138,7 @@ pub(super) fn config(number: usize, nodes: usize, cores: usize) -> NodeConfig {
         node: Some(member(number).0),
         join: (0..number).filter(|_| number >= nodes).map(|other| member(other).1).collect(),
         rack: rack(number).to_owned(),
+        accepts_loss: false,
         listen: own(PEERS_PORT),
         members: (0..nodes).filter(|_| number < nodes && nodes > 1).map(member).collect(),
         peer_advertised: None,

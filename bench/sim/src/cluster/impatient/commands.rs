@@ -24,7 +24,7 @@ impl Operator {
     pub(super) async fn run_command(&mut self) {
         let node = self.rng.index(self.site.machines.len());
         let is_on = self.rng.coin();
-        let kind = self.rng.below(23);
+        let kind = self.rng.below(25);
         let power_cut = ((5..10).contains(&kind) && self.rng.one_in(4)).then(|| {
             let site = self.site.clone();
             let delay = Duration::from_micros(self.rng.skewed(100, 100_000));
@@ -57,6 +57,8 @@ impl Operator {
             16..19 => ("back up", self.back_up().await),
             19 => ("run a second copy of a node", self.run_second_copy(node).await),
             20 | 21 => ("lose a file", self.lose_file(node).await),
+            22 => ("start on an unmounted disk", self.unmount(node).await),
+            23 => ("run an empty clone of a node", self.run_empty_clone(node).await),
             _ => {
                 for node in if is_on { 0..self.site.machines.len() } else { node..node + 1 } {
                     self.site.machines[node].cut_power();
@@ -99,7 +101,7 @@ impl Operator {
         (TOPICS[self.rng.index(TOPICS.len())], self.rng.index(PARTITIONS as usize) as u32)
     }
 
-    async fn describe(&self, topic: &str, number: u32) -> Result<PartitionMetadata, String> {
+    pub(super) async fn describe(&self, topic: &str, number: u32) -> Result<PartitionMetadata, String> {
         let mut reply = self.site.call(&MetadataRequest { topics: vec![topic.to_owned()] }).await?;
         let partition =
             reply.topics.pop().and_then(|topic| topic.partitions.into_iter().nth(number as usize));

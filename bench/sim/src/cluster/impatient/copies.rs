@@ -1,10 +1,10 @@
 //! The operator's commands that make or destroy copies of records: backups, a second process of a running node,
-//! and deleted files.
+//! empty directories, and deleted files.
 
 use super::commands::Outcome;
 use super::{Ledger, Operator, PARTITIONS, PLAIN, READ_TIMEOUT, SECOND};
 use crate::cluster::backup::back_up_once;
-use crate::cluster::impatient::site::Site;
+use crate::cluster::impatient::site::{JOIN_TIME, Site};
 use crate::cluster::sim_node;
 use crate::cluster::standby::reader::SiteReader;
 use crate::oracle::Invariant;
@@ -13,7 +13,7 @@ use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, Link};
 use flumen_model::cluster::AdminOperation;
 use flumen_model::{NodeId, ShardId};
-use flumen_node::NodeConfig;
+use flumen_node::{ClusterConfig, NodeConfig};
 use flumen_wire::{MetadataRequest, OrderRequest, ReplicasRequest};
 
 /// The folder that the scheduled backup writes.
@@ -97,6 +97,65 @@ impl Operator {
         if has_stopped { Ok(()) } else { Err("it keeps running".to_owned()) }
     }
 
+    /// Starts an empty directory with a running node's id at another address. Unless that has `--accept-loss`, the
+    /// node then reboots. It must keep its id.
+    pub(super) async fn run_empty_clone(&mut self, node: usize) -> Outcome {
+        let backend = self.site.backend.clone();
+        let size = self.site.machines.len();
+        backend.sleep(5 * SECOND).await;
+        if size == 1 || node >= 3 || !self.site.is_online(node, ShardId(0)).await {
+            return Err("it is no initial member that runs".to_owned());
+        }
+        self.spare.replace_disk();
+        self.site.machines.iter().for_each(|one| self.cluster.set_links(one, &self.spare, Link::default()));
+        let accepts_loss = self.rng.coin();
+        let mut config = sim_node::config(size, 3, 2);
+        config.cluster = config
+            .cluster
+            .zip(sim_node::config(node, 3, 2).cluster)
+            .map(|(own, original)| ClusterConfig { listen: own.listen, accepts_loss, ..original });
+        if !accepts_loss && self.rng.coin() {
+            self.site.machines[node].cut_power();
+        }
+        sim_node::start_until_failure(&backend, &self.spare, &config);
+        backend.sleep(JOIN_TIME).await;
+        if !accepts_loss {
+            self.site.machines[node].cut_power();
+            backend.sleep(JOIN_TIME).await;
+            self.site.start(node);
+        }
+        self.spare.cut_power();
+        Ok(())
+    }
+
+    /// Gives a node a sole replica, and starts it on an empty directory for a while. The node must be able to
+    /// return with that replica.
+    pub(super) async fn unmount(&mut self, node: usize) -> Outcome {
+        if self.site.machines.len() == 1 {
+            return Err("no cluster knows the node".to_owned());
+        }
+        let partition = self.rng.below(PARTITIONS.into()) as u32;
+        let id = NodeId(node as u32 + 1);
+        let order = AdminOperation::Move(self.describe(PLAIN, partition).await?.group, vec![(id, None)]);
+        self.has_reassigned = true;
+        self.site.throttle(false).await?;
+        self.site.call(&OrderRequest { order }).await?;
+        self.site.backend.sleep(5 * SECOND).await;
+        if self.settled_replicas(partition).await? != [id] {
+            return Err("the node has no sole replica".to_owned());
+        }
+        let machine = self.site.machines[node].clone();
+        machine.cut_power();
+        let unmounted = machine.world().copy();
+        machine.replace_disk();
+        self.site.start(node);
+        self.site.backend.sleep(JOIN_TIME).await;
+        machine.cut_power();
+        machine.world().copy_disk_from(&unmounted);
+        self.site.start(node);
+        Ok(())
+    }
+
     /// Deletes the first segment file of a replica on a stopped node, once for each partition.
     pub(super) async fn lose_file(&mut self, node: usize) -> Outcome {
         let partition = self.rng.below(PARTITIONS.into()) as u32;
@@ -121,11 +180,21 @@ impl Operator {
 
     /// Fails if the metadata cannot tell whether other replicas are complete.
     async fn has_one_replica(&self, partition: u32) -> Result<bool, String> {
+        match self.settled_replicas(partition).await?.len() {
+            count @ (1 | 3) => Ok(count == 1),
+            _ => Err("the other replicas may be incomplete".to_owned()),
+        }
+    }
+
+    /// The nodes of a plain partition's replicas. Fails while any reassignment is in progress.
+    async fn settled_replicas(&self, partition: u32) -> Result<Vec<NodeId>, String> {
         let progress = self.site.call(&OrderRequest { order: AdminOperation::Look }).await?.progress;
         let reply = self.site.call(&ReplicasRequest { topic: PLAIN.to_owned() }).await?;
-        match reply.partitions.get(partition as usize).map(|one| one.wanted.len()) {
-            Some(count @ (1 | 3)) if progress.moving.is_empty() && progress.waiting == 0 => Ok(count == 1),
-            _ => Err("the other replicas may be incomplete".to_owned()),
+        match reply.partitions.get(partition as usize) {
+            Some(one) if progress.moving.is_empty() && progress.waiting == 0 => {
+                Ok(one.wanted.iter().map(|(node, _)| *node).collect())
+            }
+            _ => Err("the replicas may be incomplete".to_owned()),
         }
     }
 }

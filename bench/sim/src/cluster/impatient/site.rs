@@ -24,7 +24,7 @@ use std::time::Duration;
 
 const RECORD_BYTES: usize = 20_000;
 /// The cluster gives an empty node its id back after ten seconds.
-const JOIN_TIME: Duration = Duration::from_secs(14);
+pub(super) const JOIN_TIME: Duration = Duration::from_secs(14);
 const ATTEMPTS: usize = 9;
 const SLOW_BYTES_PER_SECOND: u64 = 20_000;
 
