@@ -23,6 +23,7 @@ pub mod segment;
 mod semaphore;
 pub mod shard_log;
 mod shortage;
+pub mod state_file;
 pub mod superblock;
 mod written_batches;
 

@@ -26,7 +26,6 @@ mod report;
 mod retention;
 mod security;
 mod shard_reporter;
-mod state_file;
 
 pub use addresses::Names;
 pub use assembly::{Main, mains, run};
@@ -48,6 +47,7 @@ use crossbeam_queue::ArrayQueue;
 use flumen_access::NodeSecurity;
 use flumen_engine::security::SecurityTables;
 use flumen_engine::tiering::{NodeStore, ObjectStore};
+use flumen_log::state_file;
 use flumen_mirror::{NodeMirrors, SourceAccess};
 use flumen_model::Error;
 use flumen_model::node::limits::Limits;

@@ -9,7 +9,7 @@ use std::path::Path;
 const BYTES_MAX: u64 = 8 << 20;
 
 /// The file's contents, padded with zeros; empty if it is missing or unreadable.
-pub(crate) async fn read<B: IoBackend>(backend: &B, data: &Path, name: &str) -> Vec<u8> {
+pub async fn read<B: IoBackend>(backend: &B, data: &Path, name: &str) -> Vec<u8> {
     let contents = async {
         let file = backend.open(&data.join(name), Access::READ).await?;
         file.read_at(0, (file.size()?.clamp(1, BYTES_MAX) as usize).next_multiple_of(BLOCK_BYTES)).await
@@ -26,12 +26,7 @@ pub(crate) async fn read<B: IoBackend>(backend: &B, data: &Path, name: &str) -> 
 }
 
 /// Replaces the file atomically.
-pub(crate) async fn write<B: IoBackend>(
-    backend: &B,
-    data: &Path,
-    name: &str,
-    bytes: &[u8],
-) -> io::Result<()> {
+pub async fn write<B: IoBackend>(backend: &B, data: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = data.join(format!("{name}.new"));
     overwrite(backend, &temporary, bytes).await?;
     backend.rename(&temporary, &data.join(name)).await?;
@@ -39,18 +34,13 @@ pub(crate) async fn write<B: IoBackend>(
 }
 
 /// Replaces a file for people to read, without the padding.
-pub(crate) async fn write_text<B: IoBackend>(
-    backend: &B,
-    data: &Path,
-    name: &str,
-    text: &str,
-) -> io::Result<()> {
+pub async fn write_text<B: IoBackend>(backend: &B, data: &Path, name: &str, text: &str) -> io::Result<()> {
     write(backend, data, name, text.as_bytes()).await?;
     backend.open(&data.join(name), Access::WRITE).await?.truncate(text.len() as u64).await
 }
 
 /// Replaces a file's start with one write, which a power cut can tear.
-pub(crate) async fn overwrite<B: IoBackend>(backend: &B, path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub async fn overwrite<B: IoBackend>(backend: &B, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut buf = backend.buf(bytes.len().next_multiple_of(BLOCK_BYTES));
     buf.bytes_mut()[..bytes.len()].copy_from_slice(bytes);
     let file = backend.open(path, Access::DURABLE).await?;
