@@ -82,6 +82,11 @@ pub trait BackupSource {
         false
     }
 
+    /// Whether to delete the backup's copies of the topics that the source has deleted.
+    fn prunes_deleted_topics(&self) -> bool {
+        false
+    }
+
     /// Announces how many more records will be copied, for progress reporting.
     fn expect_records(&mut self, records: u64);
 }
@@ -183,6 +188,11 @@ impl<B: IoBackend> BackupShard<B> {
     /// The shard's log.
     pub fn log(&self) -> &ShardLog<B> {
         &self.log
+    }
+
+    /// The stored snapshot of a replicated state machine; `None` in a new backup.
+    pub fn state_machine(&self, raft_group: RaftGroupId) -> Option<Bytes> {
+        self.machines.0.borrow().get(&raft_group).filter(|machine| !machine.is_empty()).cloned()
     }
 
     /// Durably stores the whole state of a replicated state machine.

@@ -4,6 +4,7 @@
 mod continuity;
 mod cut;
 mod destination;
+mod earlier;
 pub(crate) mod label;
 mod run;
 mod source;
@@ -32,6 +33,8 @@ pub struct BackupOutcome {
     pub missing: Vec<(String, Error)>,
     /// Topics that were deleted before they were copied.
     pub deleted: BTreeSet<String>,
+    /// Topics that the source has deleted, and that the backup keeps, by their names there.
+    pub kept: BTreeSet<String>,
     /// A node would start from this run. It is false only if partitions are missing.
     pub is_committed: bool,
     /// The time of the backup that the directory had before.

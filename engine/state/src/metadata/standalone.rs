@@ -5,16 +5,25 @@ use super::MirrorPhase;
 use super::node::{Member, Node};
 use super::topic::{InitialReplicas, Partition, Replica, Topic};
 use super::view::{ClusterIdentity, Tables};
-use super::{Metadata, ReplicationFactor};
+use super::{Metadata, MetadataView, ReplicationFactor};
 use flumen_model::node::features::Feature;
-use flumen_model::{NodeId, ShardId};
+use flumen_model::node::limits::NAME_BYTES_MAX;
+use flumen_model::node::topic::TopicName;
+use flumen_model::{NodeId, ShardId, TopicId};
 use flumen_replication::ReplicaId;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
 /// The copy skips this many producer ids, because the original keeps issuing ids to producers that may later
 /// connect to the copy.
 const PRODUCER_IDS_SKIPPED: i64 = 1 << 40;
+
+/// The features that a backup has only while one of its topics needs them.
+const FEATURES_OF_TOPICS: u64 = Feature::Mirroring.bit()
+    | Feature::MirrorOptions.bit()
+    | Feature::QueueLocks.bit()
+    | Feature::FinishedJobs.bit();
 
 impl Metadata {
     /// Converts the metadata for a standalone data directory. A Raft group gets the same shard and replica id
@@ -94,4 +103,35 @@ impl Metadata {
         }
         Metadata { tables: Arc::new(tables), ..standalone }
     }
+
+    /// Adds the topics that only an earlier state of this backup has, and returns their names here.
+    pub fn keep_deleted_topics(&mut self, earlier: &MetadataView) -> BTreeMap<TopicId, TopicName> {
+        let mut kept = BTreeMap::new();
+        let tables = Arc::make_mut(&mut self.tables);
+        for topic in earlier.topics() {
+            if tables.topics.get(&topic.id).is_some() {
+                continue;
+            }
+            let is_of_another =
+                |name: &TopicName| earlier.topic(name.as_str()).is_some_and(|other| other.id != topic.id);
+            let name = free_name(&topic.name, |name| tables.names.get(name).is_some() || is_of_another(name));
+            // No mirror may change the last copy.
+            let link = topic.link.clone().filter(|_| topic.active_link().is_none());
+            topic.partitions.iter().for_each(|partition| self.loads.add(partition));
+            tables.put(Arc::new(Topic { name: name.clone(), link, ..Topic::clone(topic) }));
+            tables.features |= earlier.features() & FEATURES_OF_TOPICS;
+            kept.insert(topic.id, name);
+        }
+        kept
+    }
+}
+
+/// The name itself, or else the first of `NAME.deleted-1`, `NAME.deleted-2` and so on that is not taken.
+fn free_name(name: &TopicName, is_taken: impl Fn(&TopicName) -> bool) -> TopicName {
+    let numbered = (1_u64..).map(|number| {
+        let suffix = format!(".deleted-{number}");
+        let stem = &name.as_str()[..name.as_str().len().min(NAME_BYTES_MAX - suffix.len())];
+        TopicName::new(&format!("{stem}{suffix}")).expect("a valid name with a valid suffix")
+    });
+    std::iter::once(name.clone()).chain(numbered).find(|name| !is_taken(name)).expect("some number is free")
 }

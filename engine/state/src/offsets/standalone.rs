@@ -39,6 +39,25 @@ impl Offsets {
         }
         standalone
     }
+
+    /// Adds the committed offsets that an earlier state of this backup has in the topics that it keeps.
+    pub fn keep_offsets(&mut self, earlier: &Offsets, is_kept: impl Fn(TopicId) -> bool) {
+        for (name, old) in earlier.subscriptions() {
+            let mut kept = old.offsets().filter(|(topic, ..)| is_kept(*topic)).peekable();
+            if kept.peek().is_none() {
+                continue;
+            }
+            let current = self.subscription(name.as_str()).cloned();
+            self.bytes -= current.as_ref().map_or(0, |current| current.bytes(name));
+            let mut merged = current.unwrap_or_default();
+            for (topic, number, committed) in kept {
+                merged.set((topic, number), committed.clone());
+            }
+            merged.touch(old.last_commit_time());
+            self.bytes += merged.bytes(name);
+            self.subscriptions.insert(name.clone(), merged);
+        }
+    }
 }
 
 /// The generation that is stored when the last member leaves.

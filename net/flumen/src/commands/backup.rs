@@ -46,6 +46,7 @@ struct BackupSummary {
     committed: bool,
     missing: Vec<String>,
     deleted: Vec<String>,
+    kept: Vec<String>,
 }
 
 /// What the backup's thread has copied so far.
@@ -63,6 +64,7 @@ struct RemoteSource {
     retry_timeout: Duration,
     bytes_per_second: u64,
     is_local_only: bool,
+    prunes: bool,
     /// When the rate limit allows the next fetch.
     due: Instant,
     bar: ProgressBar,
@@ -226,6 +228,10 @@ impl BackupSource for RemoteSource {
         self.is_local_only
     }
 
+    fn prunes_deleted_topics(&self) -> bool {
+        self.prunes
+    }
+
     fn expect_records(&mut self, records: u64) {
         self.bar.set_length(self.bar.position().saturating_add(records));
     }
@@ -242,6 +248,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         retry_timeout: RETRY_TIMEOUT,
         bytes_per_second: args.rate,
         is_local_only: args.local_only,
+        prunes: args.prune,
         due: began,
         bar: progress::fraction("copying"),
         copied: Arc::default(),
@@ -277,6 +284,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         committed: backup.is_committed,
         missing: backup.missing.iter().map(|(partition, _)| partition.clone()).collect(),
         deleted: backup.deleted.iter().cloned().collect(),
+        kept: backup.kept.iter().cloned().collect(),
         records: counters.records.load(Ordering::Relaxed),
         bytes: counters.bytes.load(Ordering::Relaxed),
     };
@@ -311,6 +319,13 @@ fn print_notes(backup: &flumen_node::backup::BackupOutcome) {
     }
     for topic in &backup.deleted {
         print::note(&format!("note: topic {topic} was deleted during the backup, and is not part of it"));
+    }
+    if !backup.kept.is_empty() {
+        print::note(&format!(
+            "note: the backup keeps {} that the source has deleted, as {}; pass --prune to delete such topics",
+            units::counted(backup.kept.len() as u64, "topic"),
+            units::names(&Vec::from_iter(backup.kept.iter().cloned()), backup.kept.len() as u64)
+        ));
     }
     for (partition, error) in &backup.missing {
         print::report_error(&format!("failed to copy {partition}: {}", error.message));

@@ -4,6 +4,7 @@
 use super::BackupOutcome;
 use super::cut::{Cut, Snapshots, current_view};
 use super::destination::Destination;
+use super::earlier::EarlierBackup;
 use super::source::HoldingSource;
 use crate::security::marker::{self, Marker};
 use flumen_engine::Feature;
@@ -50,18 +51,22 @@ impl<'a, B: IoBackend> Run<'a, B> {
     pub(super) async fn copy(mut self, view: MetadataView) -> Result<BackupOutcome> {
         let outcome = self.copy_cuts(view).await;
         self.source.hold(BTreeMap::new()).await;
-        outcome.map(|outcome| BackupOutcome { deleted: self.deleted, ..outcome })
+        outcome.map(|outcome| BackupOutcome { deleted: &self.deleted - &outcome.kept, ..outcome })
     }
 
     async fn copy_cuts(&mut self, mut view: MetadataView) -> Result<BackupOutcome> {
         let backend = self.destination.backend;
         self.destination.check_files().await?;
+        let earlier = match self.source.prunes_deleted_topics() {
+            true => EarlierBackup::default(),
+            false => EarlierBackup::read(&self.destination.shards[0])?,
+        };
         let mut cuts = 0;
         loop {
             self.source.hold(self.copied_ends(&view)).await;
             let moment = UnixMillis(backend.wall_ms());
             let cut = Box::pin(Cut::take(backend, &mut self.source, &view)).await?;
-            let outcome = Box::pin(self.copy_cut(cut, moment)).await?;
+            let outcome = Box::pin(self.copy_cut(cut, moment, &earlier)).await?;
             cuts += 1;
             if self.outdated.is_empty() || cuts == CUTS_MAX {
                 return Ok(outcome);
@@ -75,19 +80,25 @@ impl<'a, B: IoBackend> Run<'a, B> {
         view.partitions().map(|one| (one.raft_group, self.destination.end_of(one.raft_group))).collect()
     }
 
-    async fn copy_cut(&mut self, cut: Cut, moment: UnixMillis) -> Result<BackupOutcome> {
+    async fn copy_cut(
+        &mut self,
+        cut: Cut,
+        moment: UnixMillis,
+        earlier: &EarlierBackup,
+    ) -> Result<BackupOutcome> {
         let Destination { backend, config, superblock, previous, shards } = self.destination;
         self.is_history_unproven |= !self.destination.check_history(&cut)? && previous.moment.is_some();
         let Cut { offsets, metadata, machine, partitions, mut transactional } = cut;
         let committed = Offsets::restore(&offsets.machine)?;
         self.check_tiered(&machine.view(), &partitions)?;
-        let alone = machine.to_standalone(superblock.directory_id, superblock.shards);
+        let mut alone = machine.to_standalone(superblock.directory_id, superblock.shards);
+        let kept = alone.keep_deleted_topics(&earlier.view);
         let view = alone.view();
         let metadata = RaftGroupState { machine: alone.snapshot(), ..metadata };
         transactional
             .retain(|id| view.partition(*id).is_some_and(|(topic, _)| topic.settings.is_compacted()));
         self.source.compacted = transactional;
-        self.source.hold(self.copied_ends(&view)).await;
+        self.source.hold(self.copied_ends(&machine.view())).await;
         if super::is_enforcing(&view) && !self.destination.is_staged() {
             marker::store(*backend, &config.data, Some(Marker::Enforced)).await?;
         }
@@ -116,7 +127,9 @@ impl<'a, B: IoBackend> Run<'a, B> {
             }
             self.source.release(raft_group);
         }
-        let machine = committed.to_standalone(moment, &ends).snapshot();
+        let mut offsets_alone = committed.to_standalone(moment, &ends);
+        offsets_alone.keep_offsets(&earlier.offsets, |topic| kept.contains_key(&topic));
+        let machine = offsets_alone.snapshot();
         shards[0].store_state_machine(RaftGroupId::OFFSETS, &RaftGroupState { machine, ..offsets }).await?;
         // An incomplete run never replaces a complete one, and with transactions it may hold half of one.
         let is_committed =
@@ -126,6 +139,7 @@ impl<'a, B: IoBackend> Run<'a, B> {
             moment,
             missing,
             deleted: BTreeSet::new(),
+            kept: kept.values().map(ToString::to_string).collect(),
             is_committed,
             previous: previous.moment,
             is_history_unproven: self.is_history_unproven,

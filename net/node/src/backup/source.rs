@@ -137,6 +137,10 @@ impl<B: IoBackend> BackupSource for HoldingSource<'_, B> {
         self.source.is_local_only()
     }
 
+    fn prunes_deleted_topics(&self) -> bool {
+        self.source.prunes_deleted_topics()
+    }
+
     fn expect_records(&mut self, records: u64) {
         self.source.expect_records(records);
     }

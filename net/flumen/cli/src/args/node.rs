@@ -216,7 +216,8 @@ pub struct ShowConfigArgs {
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Copies the topics, records, queues and committed offsets of a running node or cluster. Repeating the command copies only
-new data, and removes deleted data. `flumen start --data DIR` restores the backup as a standalone node.
+new data, and removes deleted records. It keeps a deleted topic until you pass --prune. `flumen start --data DIR` restores
+the backup as a standalone node.
 
 Examples:
   flumen backup /backup/flumen
@@ -231,6 +232,9 @@ pub struct BackupArgs {
     /// Leave out the records of tiered topics that are only in the object store.
     #[arg(long)]
     pub local_only: bool,
+    /// Delete the backup's copies of the topics that the source has deleted.
+    #[arg(long)]
+    pub prune: bool,
 }
 
 /// `flumen check`
