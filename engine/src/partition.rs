@@ -59,6 +59,7 @@ use crate::metadata::Replicas;
 use crate::producers::{BatchSequence, Check, ProducerState, Producers};
 use crate::raft_replica::{Role, is_sole_replica};
 use crate::recent::RecentEntries;
+use crate::retention::ShardTime;
 use crate::tiered::TieredState;
 use crate::{PartitionName, Shard};
 use bytes::{Bytes, BytesMut};
@@ -371,7 +372,7 @@ impl<B: IoBackend> Partition<B> {
     pub(crate) fn produce(
         &self,
         mut batch: BytesMut,
-        now: UnixMillis,
+        time: &ShardTime<B>,
         limits: &Limits,
         full: Option<&Path>,
         freeze: impl FnOnce(BytesMut) -> Bytes,
@@ -395,6 +396,7 @@ impl<B: IoBackend> Partition<B> {
         if self.in_flight_bytes.get() + batch.len() > limits.uncommitted_bytes_per_group_max {
             return Err(self.backlogged());
         }
+        let now = time.timestamp();
         let stamp = (settings.timestamps() == Timestamps::AppendTime).then_some(now);
         let timestamp = stamp.unwrap_or(times.newest);
         if let Some(sequence) = &sequence
@@ -414,7 +416,7 @@ impl<B: IoBackend> Partition<B> {
         {
             return self.refuse_at(expected, base_offset, ack).map(|()| false);
         }
-        let scheduled = check_records(&view, times, now, &settings, &self.shares.scheduled)
+        let scheduled = check_records(&view, times, now, time, &settings, &self.shares.scheduled)
             .map_err(|error| self.named(error))?;
         let mut driver = self.driver.borrow_mut();
         let driver =
@@ -571,10 +573,11 @@ impl<B: IoBackend> Partition<B> {
 /// Applies a topic's rules for records to a valid batch, and returns the number of its scheduled jobs. The
 /// records of a compressed batch were checked on its connection's core.
 #[inline]
-fn check_records(
+fn check_records<B: IoBackend>(
     batch: &BatchView<'_>,
     times: batch::Times,
     now: UnixMillis,
+    time: &ShardTime<B>,
     settings: &TopicSettings,
     limit: &schedule_limit::ScheduleLimit,
 ) -> Result<u64> {
@@ -582,7 +585,7 @@ fn check_records(
         KeylessRecords::of_uncompressed(batch).check()?;
     }
     if settings.timestamps() != Timestamps::AppendTime {
-        timestamps::check(times, now, settings)?;
+        timestamps::check(times, now, time, settings)?;
     }
     if settings.schedules_jobs() { limit.check(batch, now) } else { Ok(0) }
 }

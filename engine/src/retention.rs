@@ -3,13 +3,17 @@
 //! from those of all nodes, and each shard's [`RetentionEnforcer`] applies it.
 
 mod announcements;
+mod append_dates;
+mod append_dates_file;
 mod append_times;
 mod clocks;
 mod coordinator;
 mod enforcer;
 mod future_timestamps;
 mod policy;
+mod restored;
 mod shard_time;
+mod stored;
 #[cfg(test)]
 mod tests;
 
@@ -19,4 +23,5 @@ pub use clocks::ClusterTime;
 pub use coordinator::{DefaultsRequest, DefaultsResponse, RetentionCoordinator};
 pub use enforcer::{HoldReason, RetentionEnforcer, RetentionStatus};
 pub use policy::{Hold, Retention, RetentionPolicy};
+pub use restored::restore_hold;
 pub use shard_time::ShardTime;

@@ -330,11 +330,10 @@ impl<B: IoBackend> Shard<B> {
         }
         let ack = ack.filter(|_| acks != Acks::None).map(|ack| (acks, ack));
         let bytes = batch.len();
-        let now = self.time.timestamp();
         self.jobs.shares.prepare_append(&partition);
         let full = self.is_full_for(raft_group).then(|| self.log.data_dir());
         let traffic = Traffic::produced(&batch);
-        if partition.produce(batch, now, &self.limits, full, |batch| self.freeze_batch(batch), ack)? {
+        if partition.produce(batch, &self.time, &self.limits, full, |batch| self.freeze_batch(batch), ack)? {
             self.count_traffic(raft_group, traffic);
             self.note_proposed(&partition, bytes);
         }

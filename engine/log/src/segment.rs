@@ -49,6 +49,7 @@ pub use repair::verify::{CorruptSegment, SegmentCorruption, VerifyVisitor};
 pub use retention::Retention;
 pub(crate) use retention::delete::list;
 pub use retention::delete::{delete_all, empty_trash, move_to_trash};
+pub use retention::expiry::Age;
 pub use retention::retained::DeletedPrefix;
 pub use segments::{BatchRef, Segments, SegmentsSpec};
 pub use write::Writer;

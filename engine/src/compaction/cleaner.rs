@@ -135,7 +135,7 @@ impl<B: IoBackend> CompactedReplica<B> {
 
     fn hold(&self, state: &ReplicaState) -> Option<CompactionHold> {
         use CompactionHoldReason::{
-            Backup, BadBatch, Clock, Corrupt, DiskFull, Failed, Incomplete, Transaction,
+            Backup, BadBatch, Clock, Corrupt, DiskFull, Failed, Incomplete, Restored, Transaction,
         };
         let (reason, detail) = if let Some(corruption) = self.partition.corruption() {
             (Corrupt, format!("records from offset {} on are corrupt; run `flumen check`", corruption.from))
@@ -163,6 +163,10 @@ impl<B: IoBackend> CompactedReplica<B> {
                 Backup => "a backup is copying the partition",
                 Clock => "the clocks of a majority of the nodes are unknown; start the offline nodes",
                 Transaction => "a transaction is open; see `flumen transaction list`",
+                Restored => {
+                    "restored records are kept; allow their deletion with `flumen config set \
+                     keep_restored_records=false`"
+                }
                 _ => "the dirty records are younger than min.compaction.lag.ms",
             };
             (reason, detail.to_owned())

@@ -86,11 +86,13 @@ pub enum CompactionHoldReason {
     Failed,
     /// The dirty records are at or after the start of an open transaction.
     Transaction,
+    /// The partition has records that were restored from a backup.
+    Restored,
 }
 
 impl CompactionHoldReason {
     /// All reasons.
-    pub const ALL: [CompactionHoldReason; 9] = [
+    pub const ALL: [CompactionHoldReason; 10] = [
         Self::MinLag,
         Self::Backup,
         Self::Clock,
@@ -100,6 +102,7 @@ impl CompactionHoldReason {
         Self::BadBatch,
         Self::Failed,
         Self::Transaction,
+        Self::Restored,
     ];
 
     /// The name in metrics and JSON.
@@ -114,6 +117,7 @@ impl CompactionHoldReason {
             Self::BadBatch => "bad_batch",
             Self::Failed => "failed",
             Self::Transaction => "transaction",
+            Self::Restored => "restored",
         }
     }
 

@@ -8,6 +8,7 @@
 use super::announcements::{Announcement, Announcements, Mismatch};
 use super::clocks::{Clocks, ClusterTime};
 use super::policy::{Hold, Retention, RetentionPolicy};
+use super::stored;
 use flumen_model::node::limits::RETENTION_HOLD_MS;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Mono, NodeId, RaftGroupId, UnixMillis};
@@ -88,8 +89,7 @@ impl RetentionCoordinator {
         let announcements = self.announcements.iter().cloned().collect();
         let stored = Stored { in_force: self.in_force, holds: self.holds.clone(), announcements };
         let body = rkyv::to_bytes::<Failure>(&stored).expect("serializing to memory cannot fail");
-        let header = [STORED_VERSION, body.len() as u32, crc32c::crc32c(&body)].map(u32::to_le_bytes);
-        [header.as_flattened(), &body].concat()
+        stored::with_header(STORED_VERSION, &body)
     }
 
     /// The request to send to every other node.
@@ -157,6 +157,8 @@ impl RetentionCoordinator {
         }
         // A hold also ends without a majority of clocks: it may be delaying retention by size.
         let wall = time.for_expiry(now, local).unwrap_or(local);
+        let latest = self.clocks.read(now).map(|(_, time)| time).fold(local, UnixMillis::max);
+        policy.latest_clock_lead_ms = latest.0.saturating_sub(wall.0);
         let until = UnixMillis(wall.0.saturating_add(RETENTION_HOLD_MS));
         let previous = self.in_force.replace(policy.defaults);
         let previous = previous.filter(|previous| previous.max(policy.defaults) != policy.defaults);
@@ -197,10 +199,5 @@ impl RetentionCoordinator {
 }
 
 fn decode(bytes: &[u8]) -> Option<Stored> {
-    let (header, rest) = bytes.split_at_checked(12)?;
-    let &[version, len, crc] = header.as_chunks::<4>().0 else { return None };
-    let [version, len, crc] = [version, len, crc].map(u32::from_le_bytes);
-    let body =
-        rest.get(..len as usize).filter(|body| version == STORED_VERSION && crc32c::crc32c(body) == crc)?;
-    rkyv::from_bytes::<Stored, Failure>(body).ok()
+    rkyv::from_bytes::<Stored, Failure>(stored::body(STORED_VERSION, bytes)?).ok()
 }

@@ -1,6 +1,9 @@
 //! A shard's retention pass: it moves the log start of each partition that it leads, as far as the node's
 //! [`RetentionPolicy`] allows, and reports what the policy holds back.
 
+use super::append_dates::{self, AppendDates, ReplicaKey};
+use super::append_dates_file::AppendDatesFile;
+use super::restored::RestoredEnds;
 use crate::metadata::Topic;
 use crate::partition::{Partition, move_log_start_command};
 use crate::retention::{AppendTimes, Retention, RetentionPolicy};
@@ -9,10 +12,9 @@ use crate::shard::event_summary::summarize;
 use crate::shares::JobOrder;
 use crate::tiering::Expiry;
 use flumen_io::{IoBackend, Mono};
-use flumen_log::segment::Segments;
+use flumen_log::segment::{Age, Segments};
 use flumen_model::node::limits::{CLOCK_SKEW_MS_MAX, FUTURE_TIMESTAMP_MS};
-use flumen_model::{Offset, RaftGroupId, TopicId, UnixMillis};
-use flumen_replication::ReplicaId;
+use flumen_model::{Offset, TopicId, UnixMillis};
 use flumen_replication::Term;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,12 +34,14 @@ pub enum HoldReason {
     DefaultLowered,
     /// A majority of the clocks is unknown, or is far behind this node's clock.
     Clock,
+    /// They were restored from a backup, or follow such records in their partition.
+    Restored,
 }
 
 impl HoldReason {
     /// All reasons.
-    pub const ALL: [HoldReason; 3] =
-        [HoldReason::DefaultsMismatch, HoldReason::DefaultLowered, HoldReason::Clock];
+    pub const ALL: [HoldReason; 4] =
+        [HoldReason::DefaultsMismatch, HoldReason::DefaultLowered, HoldReason::Clock, HoldReason::Restored];
 
     /// The name in metrics and JSON.
     pub fn name(self) -> &'static str {
@@ -45,6 +49,7 @@ impl HoldReason {
             HoldReason::DefaultsMismatch => "defaults_mismatch",
             HoldReason::DefaultLowered => "default_lowered",
             HoldReason::Clock => "clock",
+            HoldReason::Restored => "restored",
         }
     }
 }
@@ -60,7 +65,10 @@ pub struct RetentionStatus {
 
 #[derive(Default)]
 struct ReplicaState {
+    /// The samples for the grace period, and those for `retention.ms`.
     appends: AppendTimes,
+    ages: AppendTimes,
+    dates: AppendDates,
     /// For a queue: the log start at the last search for expired batches, and the timestamp of the batch
     /// there.
     oldest: Option<(Offset, UnixMillis)>,
@@ -69,6 +77,13 @@ struct ReplicaState {
 }
 
 impl ReplicaState {
+    /// What has expired at the cluster time `now`.
+    fn age(&self, mono: Mono, now: UnixMillis, retention_ms: u64) -> Age {
+        let cutoff = cutoff(now, retention_ms);
+        let appended_to = self.ages.older_than(mono, Duration::from_millis(retention_ms));
+        Age { appended_to, untimed_to: self.dates.before(cutoff).max(appended_to), cutoff, ..untimed_at(now) }
+    }
+
     fn record_order(&mut self, topic: Option<&Topic>, epoch: Term, now: Mono) {
         let queue = topic.filter(|topic| topic.settings.may_have_deferred_jobs());
         let order = queue.map(|queue| (JobOrder::of(&queue.settings), epoch));
@@ -88,7 +103,7 @@ impl ReplicaState {
 #[derive(Default)]
 struct Pass {
     status: RetentionStatus,
-    replicas: BTreeMap<(RaftGroupId, ReplicaId), ReplicaState>,
+    replicas: BTreeMap<ReplicaKey, ReplicaState>,
     /// Per topic under a hold: the bytes held, and the retention that keeps them.
     lowered: BTreeMap<TopicId, (u64, Retention)>,
 }
@@ -96,11 +111,12 @@ struct Pass {
 /// Deletes expired records.
 pub struct RetentionEnforcer<B: IoBackend> {
     pub(super) shard: Rc<ShardHandle<B>>,
-    replicas: RefCell<BTreeMap<(RaftGroupId, ReplicaId), ReplicaState>>,
+    replicas: RefCell<BTreeMap<ReplicaKey, ReplicaState>>,
     status: RefCell<RetentionStatus>,
     /// Topics whose held records were logged, while their hold lasts.
     warned: RefCell<BTreeSet<TopicId>>,
     pub(super) future_timestamp_warned_at: Cell<Option<Mono>>,
+    pub(super) restored: RefCell<RestoredEnds>,
 }
 
 impl<B: IoBackend> RetentionEnforcer<B> {
@@ -111,6 +127,7 @@ impl<B: IoBackend> RetentionEnforcer<B> {
             status: RefCell::default(),
             warned: RefCell::default(),
             future_timestamp_warned_at: Cell::default(),
+            restored: RefCell::default(),
         }
     }
 
@@ -129,9 +146,19 @@ impl<B: IoBackend> RetentionEnforcer<B> {
     pub(crate) fn start(self: &Rc<Self>) {
         let this = self.clone();
         self.shard.spawn(async move {
+            let (mut file, dates) = AppendDatesFile::open(&this.shard).await;
+            for (key, dates) in dates {
+                this.replicas.borrow_mut().entry(key).or_default().dates = dates;
+            }
             while !this.shard.is_closing() {
                 this.shard.backend.sleep(PASS_EVERY).await;
                 this.retain_once().await;
+                if !this.shard.is_closing() {
+                    let bytes = append_dates::encode(
+                        this.replicas.borrow().iter().map(|(key, state)| (key, &state.dates)),
+                    );
+                    file.store(&this.shard, bytes).await;
+                }
             }
         });
     }
@@ -165,10 +192,10 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         let view = self.shard.view();
         let mono = self.shard.backend.now();
         let local = UnixMillis(self.shard.backend.wall_ms());
-        // Followers sample too, so that a failover does not restart the grace period.
-        let window = Duration::from_millis(self.shard.time.retention_grace_ms());
-        state.appends.record(mono, partition.high_watermark(), window);
         let topic = view.topic_by_id(partition.topic()).map(AsRef::as_ref);
+        let retention = topic.map(|topic| retention_of(topic, policy.held_defaults(partition.raft_group())));
+        let retention = retention.unwrap_or(Retention::UNLIMITED);
+        self.sample(partition, state, retention);
         state.record_order(topic, partition.leader_epoch(), mono);
         // A corrupt partition is read-only: the operator may want what is left.
         let is_writable = partition.is_serving() && partition.corruption().is_none();
@@ -178,20 +205,20 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         let tiering = self.shard.tiering();
         let tiers = tiering.expiry(partition, segments);
         self.count_held(partition, &tiers, topic, &policy, now, pass);
+        if self.has_restored_records(partition) {
+            return;
+        }
 
-        let retention = retention_of(topic, policy.held_defaults(partition.raft_group()));
         let mut to = retention.bytes.and_then(|bytes| tiers.expired_by_size(bytes));
         if let Some((now, ms)) = now.zip(retention.ms)
             && !state.spares_jobs(mono, ms)
         {
             let past_grace = state.appends.older_than(mono, Duration::from_millis(ms.min(policy.grace_ms)));
-            let cutoff = cutoff(now, ms);
-            to = to.max(tiers.expired_by_age(cutoff, past_grace));
+            let age = state.age(mono, now, ms);
+            to = to.max(tiers.expired_by_age(age, past_grace));
             if topic.settings.is_queue() && past_grace > partition.log_start() {
                 to = to.max(
-                    self.expired_jobs(partition, segments, cutoff, state)
-                        .await
-                        .map(|end| end.min(past_grace)),
+                    self.expired_jobs(partition, segments, age, state).await.map(|end| end.min(past_grace)),
                 );
                 if self.shard.view().version() != view.version() {
                     // The topic's retention may have been raised during the search.
@@ -200,7 +227,7 @@ impl<B: IoBackend> RetentionEnforcer<B> {
             }
             let orders = [JobOrder::of(&topic.settings), JobOrder::of(&partition.settings())];
             if let Some(to) = to.filter(|_| orders != [JobOrder::NONE; 2]) {
-                return self.shard.expire_jobs(partition, to, cutoff);
+                return self.shard.expire_jobs(partition, to, age.cutoff);
             }
         }
         if let Some(to) = to.map(|to| partition.deletable_to(to)).filter(|to| *to > partition.log_start())
@@ -219,26 +246,50 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         }
     }
 
+    /// Notes when the records were appended. Followers do so too, so that a failover restarts no period.
+    fn sample(&self, partition: &Rc<Partition<B>>, state: &mut ReplicaState, retention: Retention) {
+        let mono = self.shard.backend.now();
+        let end = partition.high_watermark();
+        state.appends.record(mono, end, Duration::from_millis(self.shard.time.retention_grace_ms()));
+        state.ages.record(mono, end, Duration::from_millis(retention.ms.unwrap_or(0)));
+        // A date that is too late only delays a deletion.
+        if let Some((segments, now)) = partition.log.segments().zip(self.shard.time.latest_time())
+            && partition.settings().deletes_by_retention()
+        {
+            let age = untimed_at(self.shard.time.expiry_time().unwrap_or(now));
+            // The largest timestamp of a queue's segment does not show a batch without one.
+            let first_job = state.oldest.filter(|(_, timestamp)| age.is_untimed(*timestamp));
+            let needed = self.shard.tiering().expiry(partition, segments).untimed_end(&age);
+            let needed = needed.max(first_job.map(|(offset, _)| offset.plus(1)));
+            state.dates.forget_below(partition.log_start());
+            if let Some(needed) = needed.filter(|needed| *needed > partition.log_start()) {
+                state.dates.record(now, needed, end);
+            }
+        }
+    }
+
     /// The end of a queue's expired batches. Its `retention.ms` is a time to live, so it cannot wait for
     /// whole segments.
     async fn expired_jobs(
         &self,
         partition: &Partition<B>,
         segments: &Segments<B>,
-        cutoff: UnixMillis,
+        age: Age,
         state: &mut ReplicaState,
     ) -> Option<Offset> {
         let (start, end) = (partition.log_start(), partition.high_watermark());
-        if state.oldest.is_some_and(|(offset, timestamp)| offset == start && !is_expired(timestamp, cutoff)) {
-            return None;
+        if state.oldest.is_none_or(|(offset, timestamp)| offset != start || is_expired(timestamp, age.cutoff))
+        {
+            // A read that fails is tried again in the next pass; readers and the scrubber report corruption.
+            state.oldest = segments
+                .reader()
+                .first_unexpired(&self.shard.backend, self.shard.log.budget(), start, age.cutoff)
+                .await
+                .ok()?;
         }
-        // A read that fails is tried again in the next pass; readers and the scrubber report corruption.
-        state.oldest = segments
-            .reader()
-            .first_unexpired(&self.shard.backend, self.shard.log.budget(), start, cutoff)
-            .await
-            .ok()?;
-        Some(state.oldest.map_or(end, |(offset, _)| offset))
+        let Some((offset, timestamp)) = state.oldest else { return Some(end) };
+        let appended_to = if age.is_untimed(timestamp) { age.untimed_to } else { age.appended_to };
+        Some(offset.max(appended_to)).filter(|to| *to > start)
     }
 
     /// Compares what the node's own configuration and clock would delete with what each rule of the policy
@@ -261,7 +312,7 @@ impl<B: IoBackend> RetentionEnforcer<B> {
             let by_size = retention.bytes.and_then(|bytes| tiers.expired_by_size(bytes));
             let by_age = now
                 .zip(retention.ms)
-                .and_then(|(now, ms)| tiers.expired_by_age(cutoff(now, ms), Offset(u64::MAX)));
+                .and_then(|(now, ms)| tiers.expired_by_age(cutoff(now, ms).into(), Offset(u64::MAX)));
             by_size.max(by_age).map_or(0, |to| tiers.bytes_below(to))
         };
         let mut bytes = deletable(Retention::of(&self.shard.topic_defaults), Some(local));
@@ -280,6 +331,9 @@ impl<B: IoBackend> RetentionEnforcer<B> {
                 }
             }
             bytes = allowed;
+        }
+        if bytes > 0 && self.has_restored_records(partition) {
+            *pass.status.held_bytes.entry(HoldReason::Restored).or_default() += bytes;
         }
         let horizon = cluster_time.unwrap_or(local).0.saturating_add(FUTURE_TIMESTAMP_MS);
         pass.status.future_timestamp_partitions +=
@@ -330,6 +384,11 @@ fn retention_of(topic: &Topic, defaults: Retention) -> Retention {
 /// Records with a timestamp before this are older than `retention_ms`.
 fn cutoff(now: UnixMillis, retention_ms: u64) -> UnixMillis {
     UnixMillis(now.0.saturating_sub_unsigned(retention_ms))
+}
+
+/// An age that only tells which timestamps are unusable. A producer's clock may be slightly ahead.
+fn untimed_at(now: UnixMillis) -> Age {
+    Age { horizon: UnixMillis(now.0.saturating_add(CLOCK_SKEW_MS_MAX)), ..UnixMillis(0).into() }
 }
 
 fn is_expired(timestamp: UnixMillis, cutoff: UnixMillis) -> bool {

@@ -1,12 +1,12 @@
-//! The warning about producers whose timestamps lie far in the future. Such a record keeps its segment, and
-//! all later ones, from expiring.
+//! The warning about producers whose records are rejected for a timestamp far in the future. A producer that
+//! ignores errors would lose them unnoticed.
 
 use super::RetentionEnforcer;
 use flumen_io::IoBackend;
-use flumen_model::RaftGroupId;
 use flumen_model::batch::BatchView;
 use flumen_model::node::limits::FUTURE_TIMESTAMP_MS;
 use flumen_model::node::topic::Timestamps;
+use flumen_model::{RaftGroupId, UnixMillis};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 
 impl<B: IoBackend> RetentionEnforcer<B> {
     /// Logs a warning if a batch that a client produces is stamped more than an hour ahead and its topic
-    /// accepts that. The partition may be on any shard or node. `client` returns the client's id and address.
+    /// rejects that. The partition may be on any shard or node. `client` returns the client's id and address.
     pub fn warn_of_future_timestamp(
         &self,
         partition: RaftGroupId,
@@ -41,7 +41,7 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         let Some((topic, partition)) = view.partition(partition) else { return };
         let settings = topic.settings.over(&self.shard.topic_defaults);
         if settings.timestamps() == Timestamps::CreateTime
-            && ahead_ms as u64 <= settings.timestamp_after_ms_max()
+            && self.shard.time.is_too_far_ahead(UnixMillis(newest), &settings)
         {
             warned_at.set(Some(now));
             let (client_id, address) = client();
@@ -51,9 +51,9 @@ impl<B: IoBackend> RetentionEnforcer<B> {
                 ?client_id,
                 %address,
                 ahead_ms,
-                "a record's timestamp is more than an hour in the future, which delays retention; fix the \
-                 producer's clock or unit, or refuse such records with `flumen topic alter {} --set \
-                 message.timestamp.after.max.ms={FUTURE_TIMESTAMP_MS}`",
+                "rejecting a record whose timestamp is more than an hour in the future; fix the producer's \
+                 clock or unit, or accept such records with `flumen topic alter {} --set \
+                 message.timestamp.after.max.ms=-1`",
                 topic.name
             );
         }

@@ -64,6 +64,11 @@ pub struct RetentionPolicy {
     pub holds: Vec<Hold>,
     /// The clock for deletion by age.
     pub time: ClusterTime,
+    /// How far the latest clock of any node is ahead of that one.
+    pub latest_clock_lead_ms: i64,
+    /// The node has started from a backup, and the metadata does not list the restored records yet. All
+    /// records count as restored.
+    pub is_restoring: bool,
 }
 
 impl Default for RetentionPolicy {
@@ -75,6 +80,8 @@ impl Default for RetentionPolicy {
             grace_ms: 0,
             holds: Vec::new(),
             time: ClusterTime::Unknown,
+            latest_clock_lead_ms: 0,
+            is_restoring: false,
         }
     }
 }

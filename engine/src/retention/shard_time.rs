@@ -4,6 +4,7 @@ use super::{ClusterTime, RetentionPolicy};
 use flumen_io::IoBackend;
 use flumen_model::UnixMillis;
 use flumen_model::node::limits::{CLOCK_SKEW_MS_MAX, Limits};
+use flumen_model::node::topic::TopicSettings;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -59,6 +60,21 @@ impl<B: IoBackend> ShardTime<B> {
     /// The time by which records expire; `None` while the clocks of a majority are unknown.
     pub fn expiry_time(&self) -> Option<UnixMillis> {
         self.policy.borrow().time.for_expiry(self.backend.now(), UnixMillis(self.backend.wall_ms()))
+    }
+
+    /// The time on the clock that is furthest ahead; `None` while the clocks of a majority are unknown.
+    pub(super) fn latest_time(&self) -> Option<UnixMillis> {
+        let latest = self.expiry_time()?.0.saturating_add(self.policy.borrow().latest_clock_lead_ms);
+        Some(UnixMillis(latest.max(self.backend.wall_ms())))
+    }
+
+    /// Whether a timestamp exceeds `message.timestamp.after.max.ms` on the clock of every node, since this
+    /// node's may be behind. Without the other clocks, only a limit that the operator has set applies.
+    #[cold]
+    pub(crate) fn is_too_far_ahead(&self, timestamp: UnixMillis, settings: &TopicSettings) -> bool {
+        let now =
+            self.latest_time().or_else(|| settings.names_timestamp_after_ms_max().then(|| self.timestamp()));
+        now.is_some_and(|now| timestamp.0 > now.0.saturating_add_unsigned(settings.timestamp_after_ms_max()))
     }
 
     /// The retention of a partition whose topic sets none.

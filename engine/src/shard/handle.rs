@@ -263,6 +263,10 @@ impl<B: IoBackend> ShardHandle<B> {
         self.shard().jobs.shares.expire_jobs(partition, to, cutoff);
     }
 
+    pub(crate) fn has_restored_records(&self, partition: &Partition<B>) -> bool {
+        self.shard().jobs.retention.has_restored_records(partition)
+    }
+
     pub(crate) fn is_backup_reading(&self, raft_group: RaftGroupId) -> bool {
         self.shard().jobs.backup_holds.is_backup_reading(raft_group)
     }

@@ -6,7 +6,7 @@ use super::catalog::Catalog;
 use crate::Partition;
 use crate::tiered::{Extent, ManifestSummary};
 use flumen_io::IoBackend;
-use flumen_log::segment::Segments;
+use flumen_log::segment::{Age, Segments};
 use flumen_model::{Offset, UnixMillis};
 
 /// The queries of [`Retention`](flumen_log::segment::Retention) with the same names.
@@ -49,11 +49,15 @@ impl<'a, B: IoBackend> Expiry<'a, B> {
             .filter(|to| *to > self.log_start)
     }
 
-    pub(crate) fn expired_by_age(&self, cutoff: UnixMillis, limit: Offset) -> Option<Offset> {
-        let remote =
-            self.expired_objects(|one| one.end > limit || !(0..cutoff.0).contains(&one.max_timestamp.0));
+    pub(crate) fn expired_by_age(&self, age: Age, limit: Offset) -> Option<Offset> {
+        let remote = self.expired_objects(|one| one.end > limit || !age.covers(one.max_timestamp, one.end));
         let reaches_local = remote.unwrap_or(self.log_start) >= self.local_start;
-        remote.max(self.segments.retention().expired_by_age(cutoff, limit).filter(|_| reaches_local))
+        remote.max(self.segments.retention().expired_by_age(age, limit).filter(|_| reaches_local))
+    }
+
+    /// The objects that are only in the store count as untimed, since only the manifest has their timestamps.
+    pub(crate) fn untimed_end(&self, age: &Age) -> Option<Offset> {
+        self.segments.retention().untimed_end(age).max(self.remote.map(|_| self.local_start))
     }
 
     pub(crate) fn expired_by_size(&self, retention_bytes: u64) -> Option<Offset> {

@@ -30,6 +30,12 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
     status["retention_held_bytes"] =
         Value::from_iter(retention.held_bytes.iter().map(|(reason, bytes)| (reason.name(), *bytes)));
     status["partitions_with_future_timestamps"] = retention.future_timestamp_partitions.into();
+    status["partitions_restored"] = shard
+        .partitions()
+        .iter()
+        .filter(|one| one.is_serving() && shard.jobs().retention.has_restored_records(one))
+        .count()
+        .into();
     let faults = shard
         .jobs()
         .cleaner

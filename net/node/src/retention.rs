@@ -2,12 +2,14 @@
 //! nodes, stores the result, and sends it to every shard. The decisions are those of
 //! [`RetentionCoordinator`].
 
+pub(crate) mod restore;
+
 use crate::assembly::NodeContext;
 use crate::core_message::{Channels, CoreMessage};
 use crate::state_file;
 use flumen_engine::Shard;
 use flumen_engine::metadata::NodeState;
-use flumen_engine::retention::{Announcement, ClusterTime, Mismatch, RetentionCoordinator};
+use flumen_engine::retention::{Announcement, ClusterTime, Mismatch, RetentionCoordinator, RetentionPolicy};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
@@ -38,6 +40,8 @@ pub(crate) struct RetentionTask<B: IoBackend> {
     logged_mismatches: Vec<Mismatch>,
     logged_skews: BTreeSet<NodeId>,
     rounds_without_majority: u32,
+    /// See [`RetentionPolicy::is_restoring`].
+    is_restoring: bool,
 }
 
 impl<B: IoBackend> RetentionTask<B> {
@@ -61,7 +65,7 @@ impl<B: IoBackend> RetentionTask<B> {
             .controller()
             .expect("shard 0 has the metadata and offsets Raft groups")
             .set_retention_coordinator(coordinator);
-        RetentionTask {
+        let task = RetentionTask {
             context: context.clone(),
             shard: shard.clone(),
             router: router.clone(),
@@ -70,6 +74,35 @@ impl<B: IoBackend> RetentionTask<B> {
             logged_mismatches: Vec::new(),
             logged_skews: BTreeSet::new(),
             rounds_without_majority: 0,
+            is_restoring: restore::is_pending(shard.backend(), &context.config.data).await,
+        };
+        if task.is_restoring {
+            // This precedes the metadata, without which a shard deletes nothing.
+            task.send(RetentionPolicy::default());
+        }
+        task
+    }
+
+    /// Commits a restored node's hold. The metadata must be known.
+    pub(crate) async fn hold_restored_records(&mut self) {
+        if self.is_restoring {
+            match Box::pin(restore::finish(&self.shard, &self.router, &self.context.config.data)).await {
+                Ok(()) => {
+                    self.is_restoring = false;
+                    self.publish().await;
+                }
+                Err(error) => tracing::warn!(
+                    %error,
+                    "failed to store the hold on the restored records; retrying, and deleting no record until then"
+                ),
+            }
+        }
+    }
+
+    fn send(&self, policy: RetentionPolicy) {
+        let policy = RetentionPolicy { is_restoring: self.is_restoring, ..policy };
+        for core in 0..self.context.cores {
+            self.channels.send(core, CoreMessage::Retention(Box::new(policy.clone())));
         }
     }
 
@@ -79,6 +112,7 @@ impl<B: IoBackend> RetentionTask<B> {
         let backend = shard.backend();
         let controller = shard.controller().expect("shard 0 has the metadata and offsets Raft groups");
         while !self.context.handle.is_stopped() {
+            self.hold_restored_records().await;
             self.exchange().await;
             let has_majority = self.publish().await != ClusterTime::Unknown;
             self.log_missing_majority(has_majority);
@@ -101,9 +135,7 @@ impl<B: IoBackend> RetentionTask<B> {
         let policy = self.with(|coordinator| {
             coordinator.update(&members, next, backend.now(), UnixMillis(backend.wall_ms()))
         });
-        for core in 0..self.context.cores {
-            self.channels.send(core, CoreMessage::Retention(Box::new(policy.clone())));
-        }
+        self.send(policy.clone());
         self.log_differences();
         self.store().await;
         policy.time

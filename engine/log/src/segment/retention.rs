@@ -2,7 +2,7 @@
 //! files.
 
 pub(super) mod delete;
-mod expiry;
+pub(super) mod expiry;
 mod orphans;
 pub(super) mod pace;
 pub(super) mod recycle;

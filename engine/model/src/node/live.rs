@@ -17,6 +17,8 @@ pub const MAINTENANCE: &str = "maintenance";
 pub const FOLLOWER_FETCH: &str = "follower_fetch";
 /// The key of the number of metadata voters.
 pub const METADATA_VOTERS: &str = "metadata_voters";
+/// The key that keeps retention and compaction away from the records of a restored backup.
+pub const KEEP_RESTORED_RECORDS: &str = "keep_restored_records";
 /// The longest value of a live setting.
 const VALUE_BYTES_MAX: usize = 256;
 
@@ -46,6 +48,8 @@ pub struct StoredSettings {
     pub client_failover: ClientFailover,
     /// Ordered queues reserve the locks of every Kafka fetch, not only those of a long one.
     pub reserve_all_fetches: bool,
+    /// Retention and compaction delete no record that was restored from a backup. A restore sets it.
+    pub keep_restored_records: bool,
 }
 
 /// The values of `client_failover`. Each includes the ones before it.
@@ -170,7 +174,7 @@ macro_rules! live {
 const RATE: LiveType = LiveType::Size(1 << 20);
 
 /// All live settings.
-pub static LIVE_SETTINGS: [LiveSetting; 24] = [
+pub static LIVE_SETTINGS: [LiveSetting; 25] = [
     live!(LOG_LEVEL, LiveType::Level, log_level),
     live!("auto_balance", LiveType::Switch, limits.auto_balance),
     LiveSetting {
@@ -203,6 +207,8 @@ pub static LIVE_SETTINGS: [LiveSetting; 24] = [
         .stored(LiveScope::Cluster, Feature::TermIds),
     live!("reserve_all_fetches", LiveType::Switch, stored.reserve_all_fetches)
         .stored(LiveScope::Cluster, Feature::TermIds),
+    live!(KEEP_RESTORED_RECORDS, LiveType::Switch, stored.keep_restored_records)
+        .stored(LiveScope::Cluster, Feature::LiveSettings),
     live!(MAINTENANCE, LiveType::Switch, stored.maintenance)
         .stored(LiveScope::Node, Feature::LeaderPlacement),
 ];

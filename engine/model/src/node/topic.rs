@@ -212,9 +212,14 @@ impl TopicSettings {
     }
 
     /// `message.timestamp.after.max.ms`: how far a record's timestamp may be ahead of the node's clock.
-    /// Unlimited by default.
+    /// One hour by default.
     pub fn timestamp_after_ms_max(&self) -> u64 {
         u64::try_from(self.value(Key::TimestampAfterMaxMs, None)).unwrap_or(u64::MAX)
+    }
+
+    /// Whether `message.timestamp.after.max.ms` is set.
+    pub fn names_timestamp_after_ms_max(&self) -> bool {
+        self.set[Key::TimestampAfterMaxMs as usize].is_some()
     }
 
     /// `message.timestamp.before.max.ms`: how far a record's timestamp may be behind the node's clock.

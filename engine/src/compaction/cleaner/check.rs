@@ -207,6 +207,9 @@ impl<B: IoBackend> Cleaner<B> {
             Plan::OpenTransaction => Some(CompactionHoldReason::Transaction),
             Plan::TooYoung => Some(CompactionHoldReason::MinLag),
             Plan::Order(_) if self.shard.time.expiry_time().is_none() => Some(CompactionHoldReason::Clock),
+            Plan::Order(_) if self.shard.has_restored_records(partition) => {
+                Some(CompactionHoldReason::Restored)
+            }
             Plan::Order(_) if self.shard.is_backup_reading(partition.raft_group()) => {
                 Some(CompactionHoldReason::Backup)
             }

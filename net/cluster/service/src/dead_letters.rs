@@ -161,7 +161,7 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     /// Creates the topic if it is missing. If a client has created it, sets what the client has left to the
-    /// node's defaults: those would delete dead letters that no operator has seen.
+    /// node's defaults: those would refuse dead letters, or delete some that no operator has seen.
     async fn dead_letter_topic(
         &self,
         router: &Rc<Router<B>>,
@@ -170,7 +170,12 @@ impl<B: IoBackend> ShardService<B> {
         let name = format!("{DEAD_LETTER_PREFIX}{}", dead.share);
         let bytes_max = dead.partition.settings().batch_bytes_max(self.shard.limits());
         let bytes_max = bytes_max.max(ORDINARY_BATCH_BYTES_MAX).to_string();
-        let presets = [("retention.ms", "-1"), ("retention.bytes", "-1"), ("max.message.bytes", &bytes_max)];
+        let presets = [
+            ("retention.ms", "-1"),
+            ("retention.bytes", "-1"),
+            ("max.message.bytes", &bytes_max),
+            ("message.timestamp.after.max.ms", "-1"),
+        ];
         let missing = |settings: &TopicSettings| -> Vec<(String, String)> {
             let unset = presets.iter().filter(|(key, _)| settings.pairs().all(|(set, _)| set != *key));
             unset.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
@@ -229,9 +234,12 @@ impl<B: IoBackend> ShardService<B> {
 }
 
 /// A dead letter keeps its job's timestamp, unless the topic would expire it early or refuse it for that.
-/// Even then it is never older than the job, in case this node's clock is behind.
+/// Even then it is as late as the job if the topic allows that, in case this node's clock is behind.
 fn timestamp_for(settings: &TopicSettings, job: UnixMillis, now: UnixMillis) -> UnixMillis {
     let job = UnixMillis(job.0.max(0));
+    if job.0 > now.0.saturating_add_unsigned(settings.timestamp_after_ms_max()) {
+        return now;
+    }
     let is_too_old = now.0.abs_diff(job.0) > settings.timestamp_before_ms_max() / 2;
     if settings.retention_ms().is_some() || is_too_old { job.max(now) } else { job }
 }
@@ -262,7 +270,7 @@ fn dead_letter<B: IoBackend>(
         record.headers.map(|header| (header.key, header.value)).collect();
     headers.extend(origin.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes()))));
     let original_time = record.timestamp.0.to_string();
-    if time > record.timestamp.max(UnixMillis(0)) {
+    if time != record.timestamp.max(UnixMillis(0)) {
         headers.push((b"__dlq.errors.timestamp", Some(original_time.as_bytes())));
     }
     builder.append(time, record.key, record.value, &headers)?;

@@ -1,6 +1,7 @@
 //! Tests of `flumen backup` on running nodes: `check` passes on the backup, and a node started from it has
 //! the same data.
 
+mod last_copies;
 mod transactions;
 
 use crate::common::{
@@ -45,6 +46,7 @@ fn a_second_backup_is_incremental_and_a_node_can_start_from_it() {
     node.ok(&["topic", "trim", "t", "--partition", "1", "--before", "7"]);
     assert_eq!(back_up(&node, &copy), 4493);
     node.ok(&["topic", "delete", "t-recreated"]);
+    node.ok(&["backup", copy.to_str().unwrap(), "--prune"]);
     node.ok(&["topic", "create", "t-recreated"]);
     node.produce(&["t-recreated"], &"x".repeat(900_000));
     node.produce(&["t-cut", "-p", "1"], &numbers(1, 10));

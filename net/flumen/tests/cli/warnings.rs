@@ -69,12 +69,12 @@ fn retention_is_held_in_an_earlier_releases_directory_and_the_warning_has_the_co
 }
 
 #[test]
-fn a_future_timestamp_is_accepted_and_its_client_is_named_once() {
+fn a_future_timestamp_is_rejected_and_its_client_is_named_once() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start_with(&directory.path().join("data"), 1, &["log_format=json"]);
     node.ok(&["topic", "create", "readings"]);
     (0..2).for_each(|_| produce_at(&node, "readings", 30));
-    assert_eq!(records(&node, "readings"), 2);
+    assert_eq!(records(&node, "readings"), 0);
     let [warning] = &warnings(node, "readings")[..] else { panic!("one warning is expected") };
     assert!(warning["client_id"].as_str().unwrap().contains("sensor-7"), "{warning}");
 }

@@ -116,8 +116,8 @@ pub(crate) fn refuse_unfinished(data: &Path, names: &[String]) -> Result<()> {
     Err(Error::new(Code::Corrupt, message))
 }
 
-/// Turns a backup into a regular data directory when a node starts on it: logs its age and preallocates the
-/// journals.
+/// Turns a backup into a regular data directory when a node starts on it: logs its age, preallocates the
+/// journals, and begins the hold on its records.
 pub(crate) async fn restore<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
@@ -141,6 +141,7 @@ pub(crate) async fn restore<B: IoBackend>(
     }
     finish_staged(backend, &config.data, superblock, &config.limits).await?;
     sparse::preallocate(backend, &journal_specs(&config.data, superblock, &config.limits), progress).await?;
+    crate::retention::restore::begin(backend, &config.data).await?;
     RESTORED.clone_into(&mut superblock.node_name);
     Superblock::rename(backend, &config.data, RESTORED).await
 }

@@ -40,8 +40,8 @@ impl<B: IoBackend> Reader<'_, B> {
         self.find_batch(backend, budget, from, &|max_timestamp| max_timestamp >= timestamp.0).await
     }
 
-    /// As [`Reader::offset_for_time`], but a batch without a timestamp is a match too, since it never
-    /// expires.
+    /// As [`Reader::offset_for_time`], but a batch without a timestamp is a match too, since only
+    /// its append time can expire it.
     ///
     /// # Errors
     /// `Corrupt` when the index or a batch header is corrupt.

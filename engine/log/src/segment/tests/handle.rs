@@ -229,7 +229,7 @@ fn retention_selects_whole_segments() {
 }
 
 #[test]
-fn records_without_timestamps_never_expire_by_time() {
+fn records_without_timestamps_do_not_expire_by_a_cutoff_alone() {
     let segments: Segments<MemBackend> = empty();
     segments.push(batch(1, 0, 1, 10, -1));
     assert_eq!(segments.retention().expired_by_age(UnixMillis(i64::MAX), Offset(u64::MAX)), None);

@@ -9,6 +9,6 @@ pub const RETENTION_HOLD_MS: i64 = 3_600_000;
 pub const CLOCK_SKEW_MS_MAX: i64 = 10_000;
 /// How long a reading of another node's clock is used.
 pub const CLOCK_SAMPLE_AGE_MAX: Duration = Duration::from_secs(20);
-/// Records stamped further ahead than this are reported; Kafka's default for
-/// `message.timestamp.after.max.ms`.
+/// The default of `message.timestamp.after.max.ms`, as in Kafka. Stored records that are further ahead are
+/// reported.
 pub const FUTURE_TIMESTAMP_MS: i64 = 3_600_000;

@@ -5,7 +5,8 @@ use super::compaction::{CLEANUP_POLICY, POLICIES, parse_policy};
 use super::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
 use crate::error::{Code, Error, Result};
 use crate::node::limits::{
-    BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, Limits, SEGMENT_BYTES_MIN, TOPIC_SETTINGS_BYTES_MAX,
+    BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, FUTURE_TIMESTAMP_MS, Limits, SEGMENT_BYTES_MIN,
+    TOPIC_SETTINGS_BYTES_MAX,
 };
 use crate::node::racks;
 
@@ -275,7 +276,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 32,
         values: ANY,
-        default_value: DefaultValue::Fixed(i64::MAX),
+        default_value: DefaultValue::Fixed(FUTURE_TIMESTAMP_MS),
     },
     Setting {
         key: "message.timestamp.before.max.ms",

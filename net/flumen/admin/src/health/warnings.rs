@@ -7,6 +7,7 @@ use flumen_config::display::{bytes, counted, duration, names};
 use flumen_engine::HoldReason;
 use flumen_engine::compaction::CompactionHoldReason;
 use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
+use flumen_model::node::live::KEEP_RESTORED_RECORDS;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,16 +36,18 @@ pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
     let mismatches =
         mismatches.into_iter().map(|mismatch| format!("{mismatch}: give all nodes the same value"));
     let held = held_bytes(shards());
+    let restored: u64 = shards().map(|shard| number(shard, "/partitions_restored")).sum();
+    let restored = (restored > 0).then(|| {
+        format!(
+            "retention and compaction are paused in {} with restored records, where retention would now delete \
+             {}; check each topic's retention, then run `flumen config set {KEEP_RESTORED_RECORDS}=false`",
+            counted(restored, "partition"),
+            bytes(held.get(HoldReason::Restored.name()).copied().unwrap_or(0))
+        )
+    });
     let held = HoldReason::ALL.into_iter().filter_map(|reason| {
         let held = held.get(reason.name()).copied().filter(|held| *held > 0)?;
-        Some(format!("the deletion of {} is held back: {}", bytes(held), cause(reason)))
-    });
-    let future: u64 = shards().map(|shard| number(shard, "/partitions_with_future_timestamps")).sum();
-    let future = (future > 0).then(|| {
-        let partitions = counted(future, "partition");
-        format!(
-            "records stamped over an hour ahead delay retention in {partitions}; see `flumen topic describe`"
-        )
+        Some(format!("the deletion of {} is held back: {}", bytes(held), cause(reason)?))
     });
     let capped = topics(shards(), "min_insync_capped").map(|topics| {
         format!("min.insync.replicas exceeds the assigned replicas and is capped at their number: {topics}")
@@ -79,7 +82,7 @@ pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
         .chain(clocks)
         .chain(held)
         .chain(compaction)
-        .chain(future)
+        .chain(restored)
         .chain(capped)
         .collect()
 }
@@ -109,15 +112,17 @@ fn clock_skew(shard: &Value) -> Option<String> {
     ))
 }
 
-fn cause(reason: HoldReason) -> &'static str {
-    match reason {
+/// `None` for a reason that has a warning of its own.
+fn cause(reason: HoldReason) -> Option<&'static str> {
+    Some(match reason {
         HoldReason::DefaultsMismatch => "another node's default keeps these records, or is not known yet",
         HoldReason::DefaultLowered => {
             "a default was lowered; the hold ends within an hour, and the log has the command that keeps the \
              records"
         }
         HoldReason::Clock => "a majority of the nodes' clocks does not confirm their age",
-    }
+        HoldReason::Restored => return None,
+    })
 }
 
 /// Warnings about the effects of restarting a node, which occur even in a healthy cluster.

@@ -23,7 +23,7 @@ use flumen_model::node::topic::{DEAD_LETTER_PREFIX, REDRIVE_GROUP_PREFIX};
 use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
 use flumen_model::records::{self, Record};
 use flumen_model::security::Operation;
-use flumen_model::{Code, Error, Kind, Offset, ProducerId, RaftGroupId, Result, ShardId};
+use flumen_model::{Code, Error, Kind, Offset, ProducerId, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_wire::{
     Acks, CommitOffsetsRequest, DeleteSubscriptionRequest, FetchOffsetsRequest, FetchRequest, FrameKind,
     InitProducerRequest, OffsetCommit, OffsetOf, PartitionMetadata, PingRequest, ReadersRequest,
@@ -293,22 +293,14 @@ impl Redrive {
     }
 
     fn append(&mut self, target: &PartitionMetadata, jobs: &[Job], transfer: Transfer) -> Result<()> {
-        let mut batch = encode(jobs, transfer, Compression::None)?;
-        // A job that is larger than the queue's limit was produced compressed.
-        for compression in [Compression::Gzip, Compression::Zstd] {
-            if batch.len() > self.batch_bytes_max() {
-                batch = encode(jobs, transfer, compression)?;
+        // The jobs get the current time, so that the queue's time to live and delay start again.
+        let appended = match self.append_at(now(), target, jobs, transfer) {
+            // This machine's clock disagrees with the nodes'. Jobs without a timestamp age from their append.
+            Err(error) if error.code == Code::InvalidTimestamp => {
+                self.append_at(UnixMillis(-1), target, jobs, transfer)
             }
-        }
-        let appended = retrying(|| {
-            let connection = self.connection(target.shard)?;
-            connection.send_batch(target.group, Acks::Quorum, &batch)?;
-            loop {
-                if let Event::Appended { result, .. } = connection.recv()? {
-                    return result.map(drop);
-                }
-            }
-        });
+            appended => appended,
+        };
         appended.map_err(|error| {
             let queue = &self.queue.name;
             let offset = jobs[0].offset;
@@ -318,6 +310,31 @@ impl Redrive {
                 self.records
             );
             Error::new(error.code, message)
+        })
+    }
+
+    fn append_at(
+        &mut self,
+        time: UnixMillis,
+        target: &PartitionMetadata,
+        jobs: &[Job],
+        transfer: Transfer,
+    ) -> Result<()> {
+        let mut batch = encode(jobs, time, transfer, Compression::None)?;
+        // A job that is larger than the queue's limit was produced compressed.
+        for compression in [Compression::Gzip, Compression::Zstd] {
+            if batch.len() > self.batch_bytes_max() {
+                batch = encode(jobs, time, transfer, compression)?;
+            }
+        }
+        retrying(|| {
+            let connection = self.connection(target.shard)?;
+            connection.send_batch(target.group, Acks::Quorum, &batch)?;
+            loop {
+                if let Event::Appended { result, .. } = connection.recv()? {
+                    return result.map(drop);
+                }
+            }
         })
     }
 
@@ -381,11 +398,9 @@ impl Job {
     }
 }
 
-/// The jobs get the current time, so that the queue's time to live and delay start again.
-fn encode(jobs: &[Job], transfer: Transfer, compression: Compression) -> Result<Bytes> {
+fn encode(jobs: &[Job], time: UnixMillis, transfer: Transfer, compression: Compression) -> Result<Bytes> {
     let mut builder = BatchBuilder::new(0, compression)?.with_uncompressed_limit(DECOMPRESSED_BYTES_MAX);
     let producer_id = ProducerId(transfer.producer);
-    let time = now();
     builder.set_sequence(Sequence { producer_id, producer_epoch: 0, base_sequence: transfer.sequence });
     for job in jobs {
         let headers: Vec<_> = job.headers.iter().map(|(key, value)| (&key[..], value.as_deref())).collect();

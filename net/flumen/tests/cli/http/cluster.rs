@@ -148,7 +148,7 @@ fn mismatched_defaults_held_deletions_and_future_timestamps_are_shown() {
         ClientConfig::new().set("bootstrap.servers", cluster.bootstrap_servers()).create().unwrap();
     const YEAR_2100_MS: i64 = 4_102_444_800_000;
     for (topic, timestamp) in [("old", 1_000), ("future", YEAR_2100_MS)] {
-        node.ok(&["topic", "create", topic]);
+        node.ok(&["topic", "create", topic, "--set", "message.timestamp.after.max.ms=-1"]);
         producer.send(BaseRecord::<(), str>::to(topic).payload("record").timestamp(timestamp)).unwrap();
     }
     producer.flush(Duration::from_secs(60)).unwrap();
@@ -160,7 +160,7 @@ fn mismatched_defaults_held_deletions_and_future_timestamps_are_shown() {
         status["retention_held_bytes"]["defaults_mismatch"].as_u64() > Some(0)
             && status["mismatches"][0].as_str().is_some_and(|mismatch| mismatch.contains("retention.ms"))
             && status["nodes"][0]["clock_skew_ms"].is_i64()
-            && status["warnings"].as_array().unwrap().len() == 3
+            && status["warnings"].as_array().unwrap().len() == 2
     });
     request_until(&cluster.addresses(1).http, "GET /metrics", |_, metrics| {
         metrics.contains("flumen_config_mismatches 1")

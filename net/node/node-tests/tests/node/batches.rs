@@ -166,6 +166,7 @@ fn timestamps_outside_a_topics_bounds_are_rejected_with_kafkas_code_and_a_messag
                 assert!(message.contains("message.timestamp.after.max.ms"), "{}", message.as_str());
                 assert_eq!(client.sent("plain", &batch(&[now, now + 2 * HOUR_MS], 500, codec)).await.0, 32);
                 assert_eq!(client.sent("recent", &one(now - 2 * HOUR_MS)).await.0, 32);
+                assert_eq!(client.sent("default", &one(now + HOUR_MS + 60_000)).await.0, 32);
                 assert_eq!(client.sent("recent", &one(0)).await.0, 32);
                 for (topic, time) in [
                     ("plain", now + HOUR_MS - 60_000),
@@ -174,7 +175,7 @@ fn timestamps_outside_a_topics_bounds_are_rejected_with_kafkas_code_and_a_messag
                     ("recent", now - HOUR_MS + 60_000),
                     ("recent", -1),
                     ("stamped", now * 1000),
-                    ("default", now * 1000),
+                    ("default", now + HOUR_MS - 60_000),
                     ("unbounded", now * 1000),
                 ] {
                     assert_eq!(client.sent(topic, &one(time)).await.0, 0, "{topic} {time}");

@@ -222,8 +222,7 @@ impl TopicDetails {
             return String::new();
         }
         format!(
-            "\nwarning: records stamped over an hour ahead delay retention: {}\n\
-             set message.timestamp.after.max.ms on the topic to refuse such records\n",
+            "\nnote: records stamped over an hour ahead age from their append: {}\n",
             units::names(&records, records.len() as u64)
         )
     }

@@ -150,6 +150,17 @@ fn a_leader_whose_clock_is_behind_does_not_stamp_records_as_expired() {
     });
 }
 
+#[test]
+fn a_leader_whose_clock_is_behind_accepts_current_timestamps_while_another_node_is_offline() {
+    each(1, |nodes| async move {
+        nodes.create_with_records("early", 3, &[], 0).await;
+        nodes.set_clock(0, -8 * DAY_MS);
+        nodes.kill(2);
+        nodes.backend.sleep(Duration::from_secs(30)).await;
+        nodes.create_with_records("early", 3, &[], nodes.backend.wall_ms()).await;
+    });
+}
+
 /// A single node with a native client.
 struct Single {
     backend: crate::common::MemHost,
@@ -261,6 +272,68 @@ fn a_queue_enforces_its_time_to_live_while_records_trickle_in() {
             );
             node.backend.sleep(Duration::from_secs(1)).await;
         }
-        assert_eq!(node.log_start("untimed").await, 0, "a record without a timestamp has no age");
+        assert!(node.log_start("untimed").await > 15, "a record without a timestamp ages from its append");
     });
+}
+
+const ANY_TIMESTAMP: (&str, &str) = ("message.timestamp.after.max.ms", "-1");
+
+#[test]
+fn records_without_a_usable_timestamp_age_from_their_append_while_others_trickle_in() {
+    Single::run(&MemWorld::new(), config(1), async |node| {
+        let topics = ["future", "none", "first-without"];
+        let mut groups = Vec::new();
+        for topic in topics {
+            groups.push(node.create(topic, &[("retention.ms", "20000"), ANY_TIMESTAMP]).await);
+        }
+        for second in 0..60_u64 {
+            let now = node.backend.wall_ms();
+            let timestamps = if second == 0 { [now * 1000, -1, -1] } else { [now, -1, now] };
+            for ((topic, group), timestamp) in topics.iter().zip(&groups).zip(timestamps) {
+                node.produce(*group, timestamp, 5_000).await;
+                let start = node.log_start(topic).await;
+                let expected = second.saturating_sub(32)..=second.saturating_sub(19);
+                assert!(expected.contains(&start), "{topic} starts at {start} after {second} s");
+            }
+            node.backend.sleep(Duration::from_secs(1)).await;
+        }
+    });
+}
+
+#[test]
+fn a_restart_does_not_reset_the_age_of_records_without_a_usable_timestamp() {
+    let world = MemWorld::new();
+    let topics = ["future", "none", "jobs"];
+    Single::run(&world, config(1), async move |node| {
+        for (topic, timestamp) in topics.into_iter().zip([node.backend.wall_ms() * 1000, -1, -1]) {
+            let queue = if topic == "jobs" { "true" } else { "false" };
+            let settings = [("retention.ms", "604800000"), ("queue", queue), ANY_TIMESTAMP];
+            node.produce(node.create(topic, &settings).await, timestamp, 10).await;
+        }
+    });
+    // The first run ended before it stored a date, as an earlier release would have.
+    for (days, start) in [(30, 0), (36, 0), (38, 1)] {
+        world.set_wall_clock(days * DAY_MS, 0);
+        Single::run(&world, config(1), async move |node| {
+            node.backend.sleep(PASSES).await;
+            for topic in topics {
+                assert_eq!(node.log_start(topic).await, start, "{topic} on day {days}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_start_with_a_clock_that_is_behind_does_not_age_ordinary_records() {
+    let world = MemWorld::new();
+    Single::run(&world, config(1), async |node| {
+        node.produce(node.create("orders", &[]).await, node.backend.wall_ms(), 10).await;
+    });
+    for error_ms in [-365 * DAY_MS, 0] {
+        world.set_wall_clock(error_ms, 0);
+        Single::run(&world, config(1), async |node| {
+            node.backend.sleep(PASSES).await;
+            assert_eq!(node.log_start("orders").await, 0);
+        });
+    }
 }

@@ -177,3 +177,22 @@ fn a_disk_that_a_backlog_has_filled_drains_although_the_first_job_is_rejected() 
         },
     );
 }
+
+#[test]
+fn no_future_timestamp_keeps_a_job_out_of_the_dead_letter_topic() {
+    const LIMIT: &str = "message.timestamp.after.max.ms";
+    for has_own_limit in [false, true] {
+        on_a_node(&MemWorld::new(), move |backend| async move {
+            let queue = queue(&backend, &[(LIMIT, "-1")], 0).await;
+            if has_own_limit {
+                create_dead_letter_topic(&backend, &[(LIMIT, "60000")]).await;
+            }
+            let future = backend.wall_ms() + 8 * DAY_MS;
+            produce_at(&backend, queue, future, Compression::None, &[b"job"]).await.unwrap();
+            reject_next(&Worker::new(&backend, queue, 1).await, 1).await;
+            backend.sleep(Duration::from_secs(2)).await;
+            let [(time, 3)] = letters(&backend).await[..] else { panic!("one dead letter is expected") };
+            assert!(if has_own_limit { time <= backend.wall_ms() } else { time == future });
+        });
+    }
+}

@@ -42,13 +42,15 @@ fn a_size_limit_counts_records_in_both_tiers_once() {
 fn an_old_local_segment_does_not_expire_newer_objects_before_it() {
     with_store(1, |t| async move {
         t.write(0..100).await;
-        t.write_at(100..120, t.nodes.backend.wall_ms() + 86_400_000).await;
+        t.write_at(100..120, t.nodes.backend.wall_ms() + 3_000_000).await;
         t.wait(3).await;
         assert_eq!(t.tiers().await, (120, 120), "a future timestamp keeps nothing on the drives");
-        t.alter("t", "remote.log.copy.disable=true retention.ms=1000").await.unwrap();
+        t.alter("t", "remote.log.copy.disable=true retention.ms=60000").await.unwrap();
         t.write(120..140).await;
         t.wait(25).await;
         assert_eq!((t.read().await, t.stored_records()), (all(100..140), 20));
+        t.wait(50).await;
+        assert_eq!(t.read().await, all(0..0), "an object with a future timestamp ages from its append");
     });
 }
 
