@@ -14,7 +14,7 @@ mod start;
 mod tune;
 
 use flumen_cli::args::Command;
-use flumen_cli::args::node::{ConfigArgs, ShowConfigArgs};
+use flumen_cli::args::node::{ShowConfigArgs, StartArgs};
 use flumen_cli::args::operations::ConfigCommand;
 use flumen_cli::exit::Exit;
 use flumen_cli::print;
@@ -49,7 +49,7 @@ pub fn run() -> ExitCode {
         Command::Bench(args) => commands::bench(args, &cli),
         Command::Quickstart(args) => quickstart::run(args, print::OutputFormat::of(cli.json)).into(),
         Command::Dev(args) => dev::run(args, print::OutputFormat::of(cli.json)),
-        Command::Start(args) => return start_node(&args.config).into(),
+        Command::Start(args) => return start_node(args).into(),
         _ => commands::run(&cli).into(),
     };
     checking_output(exit)
@@ -105,8 +105,8 @@ fn import_config(file: &Path, json: bool) -> Exit {
 }
 
 /// `flumen start`
-fn start_node(args: &ConfigArgs) -> Exit {
-    let loaded = LoadedConfig::read(args.config.as_deref(), &args.overrides()).and_then(|loaded| {
+fn start_node(args: &StartArgs) -> Exit {
+    let loaded = LoadedConfig::read(args.config.config.as_deref(), &args.config.overrides()).and_then(|loaded| {
         logging::start(&loaded.config.log_level, loaded.config.log_format, loaded.config.security.is_some())?;
         Ok(loaded)
     });

@@ -13,7 +13,7 @@ pub(crate) use preflight::{create_directory, prepare_other_drives, require_mount
 pub(crate) use signals::stop_on_signals;
 
 use crate::{logging, machine, owner};
-use flumen_cli::args::node::ConfigArgs;
+use flumen_cli::args::node::StartArgs;
 use flumen_cli::exit::Exit;
 use flumen_cli::print;
 use flumen_config::sizing::{self, SizedNode};
@@ -103,11 +103,11 @@ impl Observer for EventSender {
 
 /// Starts a node on its own threads, in a process that also does other work.
 pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Result<RunningNode> {
-    launch_sized(sizing::for_this_machine(config, machine::read_superblock)?, security)
+    launch_sized(sizing::for_this_machine(config, machine::read_superblock)?, security, false)
 }
 
 /// Starts the only node of this process, and keeps all other threads off its cores.
-fn launch_alone(config: &Config, security: Option<SecurityConfig>) -> Result<RunningNode> {
+fn launch_alone(config: &Config, security: Option<SecurityConfig>, accepts_loss: bool) -> Result<RunningNode> {
     let mut config = config.clone();
     config.require_existing |= preflight::started_marker().is_some();
     let sized = sizing::for_this_machine(&config, machine::read_superblock)?;
@@ -117,10 +117,10 @@ fn launch_alone(config: &Config, security: Option<SecurityConfig>) -> Result<Run
     {
         tracing::warn!(%error, "failed to keep the other threads off the shards' CPUs");
     }
-    launch_sized(sized, security)
+    launch_sized(sized, security, accepts_loss)
 }
 
-fn launch_sized(sized: SizedNode, security: Option<SecurityConfig>) -> Result<RunningNode> {
+fn launch_sized(sized: SizedNode, security: Option<SecurityConfig>, accepts_loss: bool) -> Result<RunningNode> {
     let SizedNode { config, cpus, placement, .. } = sized;
     let config = &config;
     // An unavailable backend is a matter of permissions; a newer version of the program would not help.
@@ -145,7 +145,7 @@ fn launch_sized(sized: SizedNode, security: Option<SecurityConfig>) -> Result<Ru
             auto_create_topics: config.auto_create_topics,
             default_partitions: config.limits.default_partitions,
         }),
-        cluster: cluster_of(config)?,
+        cluster: cluster_of(config, accepts_loss)?,
         security,
         shards,
         limits: limits_of(config),
@@ -199,7 +199,7 @@ fn limits_of(config: &Config) -> Limits {
 }
 
 /// The cluster configuration; `None` for a standalone node.
-fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
+fn cluster_of(config: &Config, accepts_loss: bool) -> Result<Option<ClusterConfig>> {
     let Some(listen) = config.peer else { return Ok(None) };
     let secret = config.peer_secret_file.as_ref().map(|file| {
         let read_failed = |error| {
@@ -219,6 +219,7 @@ fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
     Ok(Some(ClusterConfig {
         node: config.number(),
         join: config.join.clone(),
+        accepts_loss,
         rack: config.rack.clone(),
         listen,
         members: members.collect(),
@@ -349,14 +350,14 @@ fn machine_failed(error: &std::io::Error) -> Error {
 }
 
 /// `flumen start`
-pub(crate) fn start(loaded: &LoadedConfig, args: &ConfigArgs) -> Exit {
+pub(crate) fn start(loaded: &LoadedConfig, args: &StartArgs) -> Exit {
     run(&loaded.config, args).unwrap_or_else(|error| {
         logging::report_error(&error.message);
         Exit::of_start(&error)
     })
 }
 
-fn run(config: &Config, args: &ConfigArgs) -> Result<Exit> {
+fn run(config: &Config, args: &StartArgs) -> Result<Exit> {
     require_mounts(config)?;
     owner::create_files_as_owner_of(&config.data);
     let stop = stop_on_signals()?;
@@ -371,7 +372,7 @@ fn run(config: &Config, args: &ConfigArgs) -> Result<Exit> {
         .http
         .map(|address| HttpServer::open(address, config, security.clone(), flumen_cli::COMMIT))
         .transpose()?;
-    let running = launch_alone(config, security.as_ref().map(|security| security.config.clone()))?;
+    let running = launch_alone(config, security.as_ref().map(|security| security.config.clone()), args.accept_loss)?;
     let on_native = |native| {
         security.iter().for_each(|security| security.write_files(&config.data, reachable_locally(native)))
     };
@@ -393,7 +394,7 @@ fn run(config: &Config, args: &ConfigArgs) -> Result<Exit> {
     notify(&[NotifyState::Ready, NotifyState::Status(&format!("serving {serving}"))]);
     Ok(running.watch(&stop, |node| {
         if is_reload_requested.swap(false, Ordering::AcqRel) {
-            reload::reload(node, args, config);
+            reload::reload(node, &args.config, config);
         }
     }))
 }

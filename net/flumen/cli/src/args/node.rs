@@ -158,6 +158,10 @@ pub struct StartArgs {
     /// The configuration.
     #[command(flatten)]
     pub config: ConfigArgs,
+    /// Let an empty directory replace a lost node that has the only replica of a partition, or that had another
+    /// address. Discards those records. Use it for one start only.
+    #[arg(long)]
+    pub accept_loss: bool,
 }
 
 /// `flumen quickstart`
