@@ -217,6 +217,11 @@ impl TopicSettings {
         u64::try_from(self.value(Key::TimestampAfterMaxMs, None)).unwrap_or(u64::MAX)
     }
 
+    /// Whether a setting that Kafka 4.4 has added is set.
+    pub fn names_kafka_44_setting(&self) -> bool {
+        self.set[Key::MaxDecompressedBytes as usize..].iter().any(Option::is_some)
+    }
+
     /// Whether `message.timestamp.after.max.ms` is set.
     pub fn names_timestamp_after_ms_max(&self) -> bool {
         self.set[Key::TimestampAfterMaxMs as usize].is_some()

@@ -86,7 +86,7 @@ async fn change_topic<B: IoBackend>(
 /// the topic uses the cluster's default.
 fn take_replication_factor(settings: &mut Vec<(String, String)>) -> Result<i16> {
     let Some(at) = settings.iter().position(|(key, _)| key == "replication.factor") else { return Ok(-1) };
-    let message = "replication.factor must be 1 to 3, or -1 for the cluster's default";
+    let message = "replication.factor must be 1 to 5, or -1 for the cluster's default";
     settings.remove(at).1.parse().map_err(|_| Error::new(Code::InvalidReplication, message))
 }
 

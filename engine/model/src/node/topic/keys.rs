@@ -50,10 +50,12 @@ pub(super) enum Key {
     LeaderRacks,
     QueueOrder,
     QueueSchedule,
+    /// The first of the settings of Kafka 4.4, which are the last rows.
+    MaxDecompressedBytes,
 }
 
 /// The number of rows. New settings are added at the end.
-pub(super) const SETTING_COUNT: usize = Key::QueueSchedule as usize + 1;
+pub(super) const SETTING_COUNT: usize = Key::MaxDecompressedBytes as usize + 4;
 
 /// The Kafka type of a setting (`ConfigDef.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -419,6 +421,10 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         values: SWITCH,
         default_value: DefaultValue::Fixed(0),
     },
+    ignored(54, "max.decompressed.message.bytes", Values::Number { min: 1, max: i32::MAX as i64 }, i32::MAX as i64 - 8),
+    ignored(55, "remote.copy.lag.ms", ANY, 0),
+    ignored(56, "remote.copy.lag.bytes", ANY, -1),
+    ignored(57, "errors.deadletterqueue.group.enable", SWITCH, 0),
 ];
 
 impl Setting {
@@ -427,7 +433,8 @@ impl Setting {
         match self.values {
             Values::Number { min, max } => {
                 let number = text.trim().parse().ok().filter(|number| (min..=max).contains(number));
-                number.ok_or_else(|| self.invalid_value(text, format!("a whole number from {min} to {max}")))
+                let units = self.units_hint().filter(|_| text.trim().parse::<i128>().is_err()).unwrap_or_default();
+                number.ok_or_else(|| self.invalid_value(text, format!("a whole number from {min} to {max}{units}")))
             }
             Values::Policies if items(text).next().is_none() => Err(invalid_setting(
                 "cleanup.policy cannot be empty; set retention.ms=-1 to keep records forever",
@@ -444,6 +451,16 @@ impl Setting {
                 let index = names.iter().position(|&name| name == text.trim());
                 index.map(|index| index as i64).ok_or_else(|| self.invalid_value(text, names.join(" or ")))
             }
+        }
+    }
+
+    /// The command line and the configuration file convert units before a value gets here, so what remains is
+    /// misspelled or comes from a client.
+    fn units_hint(&self) -> Option<&'static str> {
+        match self.key.rsplit('.').next()? {
+            "ms" => Some(", or in `flumen` and its files a duration such as 30s, 12h or 7d"),
+            "bytes" => Some(", or in `flumen` and its files a size such as 64KiB, 1.5GiB or 10GB"),
+            _ => None,
         }
     }
 

@@ -258,6 +258,27 @@ fn ignored_settings_are_stored_and_shown_as_set() {
 }
 
 #[test]
+fn the_settings_of_kafka_4_4_are_stored_and_need_their_feature() {
+    assert!(!settings(&[("queue.schedule.enable", "true")]).names_kafka_44_setting());
+    for pair in [
+        ("max.decompressed.message.bytes", "1000000"),
+        ("remote.copy.lag.ms", "-1"),
+        ("remote.copy.lag.bytes", "1024"),
+        ("errors.deadletterqueue.group.enable", "true"),
+    ] {
+        let (stored, _) = TopicSettings::decode(&encoded(&settings(&[pair]))).unwrap();
+        assert!(stored.names_kafka_44_setting() && stored.pairs().eq([(pair.0, pair.1.to_owned())]), "{pair:?}");
+    }
+}
+
+#[test]
+fn a_misspelled_unit_is_refused_with_examples() {
+    let refusal = |key, value| TopicSettings::default().set(key, value).unwrap_err().message;
+    assert!(refusal("retention.ms", "30D").contains("7d") && refusal("retention.bytes", "1,5GB").contains("1.5GiB"));
+    assert!(!refusal("retention.ms", "-7").contains("7d"), "a number is only out of range");
+}
+
+#[test]
 fn key_indexes_match_the_table() {
     for (place, name) in [
         (Key::RetentionMs, "retention.ms"),
