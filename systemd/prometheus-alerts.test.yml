@@ -104,12 +104,6 @@ tests:
       - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenConfigMismatch",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
   - interval: 1m
     input_series:
-      - {series: 'flumen_partitions_with_future_timestamps', values: 0x40 1x400}
-    promql_expr_test:
-      - {eval_time: 39m, expr: 'ALERTS{alertname="FlumenFutureTimestamps"}'}
-      - {eval_time: 7h, expr: 'count(ALERTS{alertname="FlumenFutureTimestamps",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
-  - interval: 1m
-    input_series:
       - {series: 'flumen_append_duration_seconds_bucket{le="0.01"}', values: 0+1x40 40x400}
       - {series: 'flumen_append_duration_seconds_bucket{le="1"}', values: 0+1x441}
       - {series: 'flumen_append_duration_seconds_bucket{le="+Inf"}', values: 0+1x441}

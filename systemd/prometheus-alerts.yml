@@ -62,7 +62,7 @@ groups:
         annotations: {summary: "{{ $labels.instance }} cannot compact some partitions ({{ $labels.reason }}), so replaced and deleted values stay: flumen topic describe"}
       - alert: FlumenCompactionDelayed
         # The other holds end by themselves, unless backups run back to back, for example.
-        expr: max by (instance) (flumen_compaction_delay_seconds > 3600 or flumen_compaction_held_partitions{reason=~"backup|clock|incomplete"} > 0)
+        expr: max by (instance) (flumen_compaction_delay_seconds > 3600 or flumen_compaction_held_partitions{reason=~"backup|clock|incomplete|restored"} > 0)
         for: 3h
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has been behind with compaction for over 3 hours: flumen topic describe"}
@@ -129,11 +129,6 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations: {summary: "The nodes have different topic defaults: flumen cluster status"}
-      - alert: FlumenFutureTimestamps
-        expr: sum by (instance) (flumen_partitions_with_future_timestamps) > 0
-        for: 10m
-        labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} has records stamped over an hour ahead, which delay retention: flumen topic describe"}
       - alert: FlumenSlowAcks
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(flumen_append_duration_seconds_bucket[5m]))) > 0.1
         for: 10m
