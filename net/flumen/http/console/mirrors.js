@@ -33,7 +33,7 @@ export function mirrors(view, data) {
   ];
   return [
     card(null, list(view, fields, data, "There are no mirrors.")),
-    commands({ "Check a move from Kafka": "flumen mirror create NAME --from HOST:9092 --topics '.*' --groups '.*' --dry-run" }),
+    commands({ "Check a move from Kafka": "flumen mirror create NAME --from HOST:9092 --topics '.*' --dry-run" }),
   ];
 }
 

@@ -43,7 +43,7 @@ impl<'a, B: IoBackend> Scope<'a, B> {
     pub(super) async fn read(context: &Context<B>, client: &'a SourceClient<B>) -> Result<Self> {
         let topics = BTreeSet::from_iter(client.metadata().await?.topics.into_iter().map(|topic| topic.name));
         let mut groups = BTreeSet::new();
-        if !client.mirror.source.groups.is_empty() {
+        if client.groups.may_match() {
             for broker in client.source.brokers() {
                 let names = client.groups(broker).await?.into_iter().map(|group| group.name);
                 groups.extend(names.filter(|name| client.matches_group(name)));

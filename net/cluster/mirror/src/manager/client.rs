@@ -92,6 +92,11 @@ impl<B: IoBackend> SourceClient<B> {
         self.groups.matches(name) && !name.starts_with(REDRIVE_GROUP_PREFIX)
     }
 
+    /// Whether the operator has neither included nor excluded a group.
+    pub(super) fn is_group_undecided(&self, name: &str) -> bool {
+        !self.groups.matches(name) && !self.groups.excludes(name) && !name.starts_with(REDRIVE_GROUP_PREFIX)
+    }
+
     /// An idle connection may be broken, or lead to a broker with stale metadata.
     pub(super) fn disconnect(&self) {
         self.idle.take();
@@ -167,7 +172,7 @@ impl<B: IoBackend> SourceClient<B> {
 
     fn check_coordinators(&self, cluster: &str, topics: &[SourceTopic]) -> Result<Option<&'static str>> {
         // Only Flumen's cluster ids are UUIDs with hyphens. It fails a listing while it has no coordinator.
-        if self.mirror.source.groups.is_empty() || cluster.parse::<uuid::Uuid>().is_ok() {
+        if cluster.parse::<uuid::Uuid>().is_ok() {
             return Ok(None);
         }
         let Some(offsets) = topics.iter().find(|topic| topic.name == OFFSETS_TOPIC) else {

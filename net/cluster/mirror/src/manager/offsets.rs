@@ -18,6 +18,7 @@ pub(super) use activity::QUIET_WITH_MEMBERS;
 pub(super) use outcome::Outcome;
 pub(super) use selection::check_limits;
 pub(super) use settings::{GroupSettings, read as read_group_settings};
+pub(super) use unmatched::UnmatchedGroups;
 
 use super::client::{SourceClient, SourceView};
 use super::{Manager, status};
@@ -134,17 +135,24 @@ impl OffsetSync {
         };
         round.missing = Box::pin(missing::find(&round)).await;
         outcome.remarks = missing::notices(&round);
-        outcome.warnings.extend(source.coordinators.iter().flatten().map(|warning| (*warning).to_owned()));
-        outcome.note(source.coordinators.clone().map(drop));
+        if client.groups.may_match() {
+            outcome
+                .warnings
+                .extend(source.coordinators.iter().flatten().map(|warning| (*warning).to_owned()));
+            outcome.note(source.coordinators.clone().map(drop));
+        }
         let mut listed = list_groups(&client, &mut outcome).await;
         // Queues come before the selection, because they need the redrive groups, which no pattern matches.
         Box::pin(self.queues.run(&round, &listed, &mut outcome)).await;
-        if round.is_exhaustive
-            && let Some(groups) = Box::pin(unmatched::find(&round, &listed)).await
-        {
-            outcome.remarks.push(groups.clone());
-            outcome.not_compared.push(groups);
-        }
+        // A forced promotion has no time for it, and only warns of the groups that are known.
+        outcome.unmatched = if depth != Depth::Forced && round.scans_local_groups() {
+            let is_relevant = |topic: &str, group: &str| {
+                round.topics.get(topic).is_some_and(|topic| !selection::is_own_queue(topic, group))
+            };
+            Box::pin(UnmatchedGroups::find(&client, source, is_relevant)).await
+        } else {
+            self.latest().unmatched.still_undecided(&client)
+        };
         listed.iter_mut().for_each(|(_, groups)| groups.retain(|group| client.matches_group(&group.name)));
         self.copy_groups(&round, &listed, &mut outcome).await;
         outcome.groups.sort_by(|one, other| {
@@ -291,7 +299,7 @@ async fn list_groups<B: IoBackend>(
     outcome: &mut Outcome,
 ) -> Vec<(i32, Vec<SourceGroup>)> {
     let mut listed = Vec::new();
-    if client.mirror.source.groups.is_empty() {
+    if !client.groups.may_match() {
         return listed;
     }
     for broker in client.source.brokers() {

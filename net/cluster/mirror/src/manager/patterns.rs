@@ -10,6 +10,8 @@ use regex_automata::{Anchored, Input};
 use std::cell::OnceCell;
 
 const PATTERN_MEMORY_MAX: usize = 256 << 10;
+/// The pattern for all names.
+const ALL: &str = ".*";
 
 /// Compiles a pattern that must match a whole name.
 pub(super) fn compile(pattern: &str) -> Result<Regex> {
@@ -33,22 +35,35 @@ pub(super) fn compile(pattern: &str) -> Result<Regex> {
 pub(super) struct Patterns {
     included: Vec<Regex>,
     excluded: Vec<Regex>,
+    includes_all: bool,
+    excludes_all: bool,
     /// The included patterns in a form that can stop after a prefix. Only ACLs need it.
     automata: OnceCell<Vec<DFA>>,
 }
 
 impl Patterns {
     pub(super) fn new(included: &[String], excluded: &[String]) -> Self {
+        let [includes_all, excludes_all] = [included, excluded].map(|all| all.iter().any(|one| one == ALL));
         let [included, excluded] =
             [included, excluded].map(|all| all.iter().flat_map(|pattern| compile(pattern)).collect());
-        Patterns { included, excluded, automata: OnceCell::new() }
+        Patterns { included, excluded, includes_all, excludes_all, automata: OnceCell::new() }
     }
 
     pub(super) fn matches(&self, name: &str) -> bool {
         self.included.iter().any(|pattern| pattern.is_match(name.as_bytes())) && !self.excludes(name)
     }
 
-    fn excludes(&self, name: &str) -> bool {
+    /// False if no name matches, so that a source need not even list its names.
+    pub(super) fn may_match(&self) -> bool {
+        !self.included.is_empty() && !self.excludes_all
+    }
+
+    /// False if every name is either included or excluded.
+    pub(super) fn may_leave_undecided(&self) -> bool {
+        !self.includes_all && !self.excludes_all
+    }
+
+    pub(super) fn excludes(&self, name: &str) -> bool {
         self.excluded.iter().any(|pattern| pattern.is_match(name.as_bytes()))
     }
 

@@ -337,9 +337,6 @@ impl<'a, B: IoBackend> Planner<'a, B> {
             (true, false) => self.differs(None, "super users and, without --acls, ACLs are not copied"),
             (true, true) => self.differs(None, "super users are not copied"),
         }
-        if new.groups.is_empty() {
-            self.differs(None, "committed offsets are not copied without --groups");
-        }
         let mut plan = self.plan;
         let added = || plan.topics.iter().filter(|topic| view.topic(&topic.name).is_none());
         plan.bytes_needed =

@@ -263,6 +263,9 @@ async fn check<B: IoBackend>(manager: &Manager<B>, names: &[String], accept_loss
             .map(|(topic, cause)| (topic.clone(), format!("{topic}: {cause}"))),
     );
     let mut warnings = [offsets.notices(), of_security].map(status::shortened).concat();
+    if accept_loss && let Some(groups) = offsets.unmatched.cause(|topic| is_named(names, topic)) {
+        warnings.push(format!("{groups}; set their offsets with `flumen group reset` before they start"));
+    }
     warnings.extend(of_native_workers(&topics));
     Ok(Readiness { blockers, warnings, losses: status::shortened(offsets.losses().collect()) })
 }

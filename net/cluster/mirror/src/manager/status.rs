@@ -240,6 +240,9 @@ pub(super) async fn of<B: IoBackend>(manager: &Manager<B>) -> Result<MirrorStatu
     blockers.extend(topics.iter().filter_map(|topic| topic.blocker.clone()));
     if state == State::Mirroring {
         blockers.extend(group_blockers(GroupState::Active));
+        blockers.extend(offsets.unmatched.blocker(|name| {
+            topics.iter().any(|topic| topic.name == name && topic.progress.state != State::Promoted)
+        }));
     }
     // While a topic lags, so do its groups.
     if blockers.is_empty() && state == State::Mirroring {

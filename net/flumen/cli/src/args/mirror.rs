@@ -11,8 +11,8 @@ pub enum MirrorCommand {
 The topics are read-only here until they are promoted. The source is never changed.
 
 Examples:
-  flumen mirror create old --from kafka1:9092,kafka2:9092 --topics 'orders.*' --groups '.*' --dry-run
-  flumen mirror create old --from kafka1:9093 --topics '.*' --groups '.*' --source-credentials old")]
+  flumen mirror create old --from kafka1:9092,kafka2:9092 --topics 'orders.*' --dry-run
+  flumen mirror create old --from kafka1:9093 --topics '.*' --source-credentials old")]
     Create {
         /// The mirror's name.
         name: String,
@@ -22,13 +22,14 @@ Examples:
         /// A regular expression for whole topic names. It may be repeated.
         #[arg(long, required = true, value_name = "REGEX")]
         topics: Vec<String>,
-        /// A regular expression for the groups whose offsets are copied. It may be repeated.
-        #[arg(long, value_name = "REGEX")]
+        /// A regular expression for the groups whose offsets in these topics are copied. It may be repeated. A
+        /// promotion is refused while a group of the topics is neither copied nor excluded.
+        #[arg(long, value_name = "REGEX", default_value = ".*")]
         groups: Vec<String>,
         /// A regular expression for topics to leave out. It may be repeated.
         #[arg(long, value_name = "REGEX")]
         exclude_topics: Vec<String>,
-        /// A regular expression for groups to leave out. It may be repeated.
+        /// A regular expression for groups to leave out, or '.*' for all. It may be repeated.
         #[arg(long, value_name = "REGEX")]
         exclude_groups: Vec<String>,
         /// Use the TLS settings and the login in /etc/flumen/mirrors/NAME/client.toml on each node.
@@ -146,7 +147,8 @@ A promotion cannot be undone, and is safe to repeat.")]
         /// The topics [default: all, which also ends the mirror].
         #[arg(value_name = "TOPIC")]
         topics: Vec<String>,
-        /// The source is lost: discard what is not copied, and abort open transactions.
+        /// The source is lost: discard the records and committed offsets that are not copied, and abort open
+        /// transactions.
         #[arg(long)]
         accept_loss: bool,
         /// Only run the checks, and show what applications would notice. It exits with 75 if the promotion

@@ -1,5 +1,6 @@
 //! The outcome of a round over the source's groups, and what it means for a promotion.
 
+use super::UnmatchedGroups;
 use crate::api::{GroupKind, GroupState, GroupStatus};
 use flumen_model::{Error, Result};
 use std::collections::BTreeSet;
@@ -77,8 +78,8 @@ pub(in crate::manager) struct Outcome {
     pub(in crate::manager) warnings: Vec<String>,
     /// Notices that only a promotion shows.
     pub(super) remarks: Vec<String>,
-    /// Notes on the groups that have consumed only in this cluster or match no pattern, if the round has looked
-    /// for them.
+    pub(in crate::manager) unmatched: UnmatchedGroups,
+    /// Notes on the groups that have consumed only in this cluster, if the round has looked for them.
     pub(in crate::manager) not_compared: Vec<String>,
 }
 
@@ -100,14 +101,16 @@ impl Outcome {
 
     /// Why a topic's committed offsets are not known to be copied.
     pub(in crate::manager) fn blocker(&self, topic: &str, must_be_final: bool) -> Option<String> {
-        self.failure.clone().or_else(|| {
+        let of_copied = self.failure.clone().or_else(|| {
             self.groups.iter().find_map(|group| match group.status.state {
                 GroupState::Failed if group.topics.is_empty() || group.topics.contains(topic) => {
                     group.blocker()
                 }
                 _ => (must_be_final && group.unsettled.contains(topic)).then(|| group.unsettled_cause()),
             })
-        })
+        });
+        // Such groups lose no record, so they cause no gap in a forced promotion.
+        of_copied.or_else(|| self.unmatched.blocker(|name| name == topic).filter(|_| must_be_final))
     }
 
     /// The groups that would miss records after a promotion.

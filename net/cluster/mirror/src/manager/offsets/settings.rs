@@ -95,11 +95,8 @@ async fn unlisted<B: IoBackend>(
         Ok(_) => one.call(&ListConfiguredGroups).await,
         Err(_) => Ok(Vec::new()),
     };
-    let names = if client.mirror.source.groups.is_empty() {
-        Vec::new()
-    } else {
-        client.with_connection(None, list).await?
-    };
+    let names =
+        if client.groups.may_match() { client.with_connection(None, list).await? } else { Vec::new() };
     let listed = BTreeSet::from_iter(listed.iter().map(|group| &group.name));
     let names = names.into_iter().filter(|name| client.matches_group(name) && !listed.contains(name));
     Ok(names

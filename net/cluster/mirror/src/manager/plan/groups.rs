@@ -4,7 +4,9 @@
 use super::Planner;
 use crate::api::ROWS_MAX;
 use crate::manager::client::SourceView;
-use crate::manager::offsets::{GroupSettings, NO_GROUP_MATCHES, check_limits, read_group_settings};
+use crate::manager::offsets::{
+    GroupSettings, NO_GROUP_MATCHES, UnmatchedGroups, check_limits, read_group_settings,
+};
 use crate::manager::refusal;
 use crate::source::{check_code, within};
 use flumen_engine::groups::{GroupListing, GroupStatus, ListGroups, SHARE};
@@ -39,8 +41,12 @@ fn has_offsets(
 
 impl<B: IoBackend> Planner<'_, B> {
     pub(super) async fn check_groups(&mut self, source: &SourceView) {
-        if self.client.mirror.source.groups.is_empty() {
-            return;
+        // A queue's own group has the name of its topic, and needs no pattern.
+        let is_relevant = |topic: &str, group: &str| source.topic(topic).is_some() && topic != group;
+        let unmatched = Box::pin(UnmatchedGroups::find(self.client, source, is_relevant)).await;
+        self.plan.problems.extend(unmatched.blocker(|_| true));
+        if !self.client.groups.may_match() {
+            return self.differs(None, "committed offsets are not copied, because no group is selected");
         }
         match source.coordinators.clone() {
             Ok(warning) => warning.into_iter().for_each(|warning| self.differs(None, warning)),

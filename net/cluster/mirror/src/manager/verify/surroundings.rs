@@ -47,6 +47,7 @@ pub(super) async fn compare<B: IoBackend>(
     differences.extend(settings);
     let offsets = copy_offsets(manager, &source, &topics).await?;
     differences.extend(offsets.failure.clone().into_iter().chain(offsets.losses()));
+    differences.extend(offsets.unmatched.blocker(is_named));
     for group in &offsets.groups {
         differences.extend(match group.status.state {
             // The partitions show a lag.
@@ -145,7 +146,7 @@ fn not_compared<B: IoBackend>(manager: &Manager<B>) -> Result<Vec<String>> {
     let compares_acls = copied > 0 || mirror.options.follows_acls;
     let has_own_acls = manager.context.view()?.security().acls(&AclFilter::default()).count() > copied;
     let all = [
-        (mirror.source.groups.is_empty(), "committed offsets, because the mirror has no --groups"),
+        (!manager.client().groups.may_match(), "committed offsets, because the mirror copies no group"),
         (!compares_acls, "ACLs, because the mirror has copied none"),
         (
             compares_acls && has_own_acls,

@@ -290,18 +290,39 @@ fn a_short_outage_of_the_sources_coordinator_is_no_difference_but_a_long_one_is(
 }
 
 #[test]
-fn verify_and_the_dry_run_name_a_group_that_reads_a_mirrored_topic_but_matches_no_pattern() {
+fn a_group_of_a_mirrored_topic_blocks_the_promotion_until_it_is_copied_or_excluded() {
     with_kafka(|sites| async move {
         sites.log(0).write(&["a"]);
         sites.kafka.borrow_mut().groups.extend([("shipping".to_owned(), 1), ("idle".to_owned(), -1)]);
-        let mut mirror = new_mirror();
-        mirror.groups = vec!["billing".into()];
-        sites.run(Operation::Create(mirror)).await.unwrap();
+        let mirror = NewMirror { groups: vec!["billing".into()], ..new_mirror() };
+        let plan = sites.run(Operation::Create(mirror)).await.unwrap().plan.unwrap();
         sites.wait(5).await;
-        for lines in [sites.check_promotion().await.warnings.concat(), sites.not_compared().await] {
-            assert!(lines.contains("shipping") && !lines.contains("idle"), "{lines}");
+        let dry_run = sites.check_promotion().await.blockers.concat();
+        for lines in [plan.problems.concat(), dry_run, sites.differences().await] {
+            assert!(lines.contains("neither copied nor excluded: shipping;"), "{lines}");
         }
+        sites.assert_blocked("shipping").await;
+        assert_eq!(sites.status().await.errors, 0, "the mirror itself works");
+        let excluded_groups = Some(vec!["shipping".into()]);
+        let edit = MirrorEdit { name: name(), excluded_groups, ..MirrorEdit::default() };
+        sites.run(Operation::Alter(edit)).await.unwrap();
         assert_eq!(sites.differences().await, "");
+        sites.promote(false).await.unwrap();
+    });
+}
+
+#[test]
+fn a_mirror_without_groups_is_promoted_only_with_accept_loss_which_causes_no_gap() {
+    with_kafka(|sites| async move {
+        sites.log(0).write(&["a"]);
+        sites.kafka.borrow_mut().committed = 1;
+        sites.run(Operation::Create(NewMirror { groups: Vec::new(), ..new_mirror() })).await.unwrap();
+        sites.wait(5).await;
+        sites.assert_blocked("neither copied nor excluded: billing;").await;
+        assert_eq!(sites.committed().await.0, -1);
+        let promoted = sites.promote(true).await.unwrap();
+        assert!(promoted.warnings.concat().contains("billing"), "{promoted:?}");
+        assert!(promoted.promoted_with_loss.is_empty());
     });
 }
 
