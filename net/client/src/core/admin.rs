@@ -46,8 +46,22 @@ pub(crate) fn metadata(topics: &[&str]) -> AdminCall<MetadataRequest> {
     idempotent(MetadataRequest { topics: topics.iter().map(|name| name.to_string()).collect() }, FIRST)
 }
 
-pub(crate) fn trim(topic: &str, raft_group: RaftGroupId, before_offset: Offset) -> AdminCall<TrimRequest> {
-    idempotent(TrimRequest { group: raft_group, before_offset }, owner(topic, raft_group))
+/// Like Kafka's DeleteRecords, it refuses a topic that is only compacted.
+pub(crate) fn trim(
+    topic: &TopicMetadata,
+    number: PartitionNumber,
+    before_offset: Offset,
+) -> Result<AdminCall<TrimRequest>> {
+    let raft_group = raft_group_of(topic, number)?;
+    if topic.settings.iter().any(|(key, value)| key == "cleanup.policy" && value == "compact") {
+        let message = format!(
+            "topic {} is only compacted, so its old records are the current values of their keys; produce \
+             tombstones, or set cleanup.policy=compact,delete",
+            topic.name
+        );
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
+    Ok(idempotent(TrimRequest { group: raft_group, before_offset }, owner(&topic.name, raft_group)))
 }
 
 pub(crate) fn list_offsets(

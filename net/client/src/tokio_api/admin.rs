@@ -103,10 +103,11 @@ impl Admin {
         Ok(self.call(admin::describe_queues(&self.topic(name).await?)).await?.queues)
     }
 
-    /// Deletes a partition's records below an offset. Returns the new log start offset.
+    /// Deletes a partition's records below an offset. Returns the new log start offset. It refuses a topic
+    /// whose `cleanup.policy` is only `compact`.
     pub async fn delete_records(&self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
-        let raft_group = admin::raft_group_of(&self.topic(topic).await?, PartitionNumber(partition))?;
-        Ok(self.call(admin::trim(topic, raft_group, before)).await?.log_start)
+        let trim = admin::trim(&self.topic(topic).await?, PartitionNumber(partition), before)?;
+        Ok(self.call(trim).await?.log_start)
     }
 
     /// An earlier name of [`Admin::delete_records`].

@@ -1,6 +1,9 @@
 //! Tests of `flumen consume` and `flumen group` on a compacted topic.
 
 use crate::common::{Node, assert_output, node};
+use flumen_client::Settings;
+use flumen_client::blocking::Client;
+use flumen_model::Offset;
 
 /// The offsets that remain in the topic of [`compacted_node`]. The record at 404 is a tombstone.
 const REMAINING: [u64; 6] = [101, 102, 303, 404, 405, 406];
@@ -64,4 +67,20 @@ fn last_counts_records_and_null_marks_tombstones() {
     assert_eq!(printed(&["--null"]), "NULL\n\nnew\n");
     assert_eq!(printed(&["--null=-", "--format", "%k=%v"]), "d=-\ne=\nx=new\n");
     assert!(printed(&["--null", "--format", "json"]).contains(r#""key":"d","value":null"#));
+}
+
+#[test]
+fn the_current_values_of_a_compacted_topic_are_trimmed_only_with_accept_loss() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t", "--compact"]);
+    node.produce(&["t", "-K", ":"], "a:1\nb:2\nc:3\n");
+    let mut admin = Client::new(&node.addr.to_string(), Settings::default()).admin().unwrap();
+    assert!(admin.delete_records("t", 0, Offset(1)).unwrap_err().message.contains("only compacted"));
+    let trim = ["topic", "trim", "t", "--partition", "0", "--before", "1", "--accept-loss"];
+    assert_output(&node.run(&trim[..7]), 64, "--accept-loss");
+    assert_eq!(consumed(&node, &["--from", "start", "--to-end"]), [0, 1, 2]);
+    assert_output(&node.run(&trim), 0, "begins at offset 1");
+    node.ok(&["topic", "alter", "t", "--set", "cleanup.policy=compact,delete"]);
+    node.ok(&trim[..7]);
+    assert_eq!(admin.delete_records("t", 0, Offset(2)), Ok(Offset(2)));
 }

@@ -174,6 +174,12 @@ fn an_admin_client_creates_alters_trims_and_deletes_topics() {
     let reader: BaseConsumer = config(node.kafka(), &[("group.id", "nobody")]).create().unwrap();
     assert_eq!(reader.fetch_watermarks("t", 2, TIMEOUT).unwrap(), (4, 10));
 
+    node.ok(&["topic", "alter", "t", "--set", "cleanup.policy=compact"]);
+    before.set_partition_offset("t", 2, Offset::Offset(6)).unwrap();
+    let refused = admin.wait(client.delete_records(&before, options)).elements()[0].error();
+    assert!(format!("{refused:?}").contains("Policy"), "{refused:?}");
+    assert_eq!(reader.fetch_watermarks("t", 2, TIMEOUT).unwrap(), (4, 10));
+
     admin.wait(client.delete_topics(&["t"], options)).remove(0).unwrap();
     assert_eq!(node.json(&["topic", "list"])["topics"].as_array().unwrap().len(), 0);
 }

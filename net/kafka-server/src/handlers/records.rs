@@ -26,6 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The special offset that deletes all records below the high watermark.
 const HIGH_WATERMARK: i64 = -1;
+/// Kafka's error for a topic that is only compacted, whose old records are the current values of their keys.
+const POLICY_VIOLATION: i16 = 44;
 
 pub(super) async fn delete_records<B: IoBackend>(
     context: &RequestContext<B>,
@@ -35,6 +37,10 @@ pub(super) async fn delete_records<B: IoBackend>(
     let mut requested = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
+        let is_only_compacted = context
+            .view()
+            .topic(topic.name.as_str())
+            .is_some_and(|topic| topic.settings.is_compacted() && !topic.settings.deletes_by_retention());
         let authorized = context.check_topic(Api::DeleteRecords, &topic.name);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for part in topic.partitions {
@@ -46,6 +52,7 @@ pub(super) async fn delete_records<B: IoBackend>(
                 before => u64::try_from(before).map(|before| Some(Offset(before))),
             };
             match (authorized.and_then(|()| context.locate(&topic.name, part.partition_index)), before) {
+                (Ok(_), _) if is_only_compacted => response.error_code = POLICY_VIOLATION,
                 (Ok((shard, raft_group)), Ok(before)) => requested.push((shard, (raft_group, before))),
                 (Ok(_), Err(_)) => response.error_code = Code::OffsetOutOfRange.kafka(),
                 (Err(code), _) => response.error_code = code,

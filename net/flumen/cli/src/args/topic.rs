@@ -168,6 +168,9 @@ pub struct TrimTopic {
     /// The first offset to keep.
     #[arg(long, value_name = "OFFSET", value_parser = offset)]
     pub before: Offset,
+    /// Also trim a topic that is only compacted. Keys without a newer record are lost.
+    #[arg(long)]
+    pub accept_loss: bool,
 }
 
 /// `flumen group …`

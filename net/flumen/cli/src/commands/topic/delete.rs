@@ -1,5 +1,6 @@
 //! The deletion of topics and records: `flumen topic delete` and `trim`.
 
+use super::compaction_state::policy;
 use super::{List, TopicName};
 use crate::args::topic::{DeleteTopics, TrimTopic};
 use crate::args::values::pattern;
@@ -53,6 +54,14 @@ pub(super) fn topics(node_client: &mut NodeClient, args: &DeleteTopics, output: 
 pub(super) fn records(node_client: &mut NodeClient, args: &TrimTopic, output: OutputFormat) -> Result<()> {
     let topic = node_client.topic(&args.name)?;
     let partition = NodeClient::partition(&topic, args.partition)?;
+    if policy(&topic) == "compact" && !args.accept_loss {
+        let message = format!(
+            "nothing was deleted: {} is only compacted, so its old records are the current values of their \
+             keys; produce tombstones, or delete those keys with --accept-loss",
+            args.name
+        );
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
     let request = TrimRequest { group: partition.group, before_offset: args.before };
     let log_start = node_client.call_shard(partition.shard, &request)?.log_start.0;
     let trimmed = TrimResult { name: args.name.clone(), partition: args.partition.0, log_start };
