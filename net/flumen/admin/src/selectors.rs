@@ -1,5 +1,5 @@
 //! Positions in a partition and patterns of topic names, as an operator types them. A time without a zone is
-//! local time, except in the console.
+//! local time, except in the console. A command that commits offsets refuses it.
 
 use flumen_model::{Code, Error, Offset, UnixMillis, units};
 use jiff::civil::Date;
@@ -29,6 +29,8 @@ pub enum OffsetSpec {
 pub enum Time {
     /// An absolute time.
     At(UnixMillis),
+    /// A time without a zone, read in a local zone that differs from UTC or is unknown.
+    Local(UnixMillis),
     /// This many milliseconds before now.
     Ago(u64),
 }
@@ -38,7 +40,7 @@ impl Time {
     /// special meanings in a lookup.
     pub fn resolve(self, now: UnixMillis) -> UnixMillis {
         let time = match self {
-            Time::At(time) => time.0,
+            Time::At(time) | Time::Local(time) => time.0,
             Time::Ago(millis) => now.0.saturating_sub_unsigned(millis),
         };
         UnixMillis(time.max(0))
@@ -49,27 +51,40 @@ impl FromStr for OffsetSpec {
     type Err = String;
 
     fn from_str(text: &str) -> Result<OffsetSpec, String> {
-        OffsetSpec::parse_in(text, &TimeZone::system())
+        OffsetSpec::parse_with(text, str::parse)
     }
 }
 
 impl OffsetSpec {
     /// Parses a position in which a time without a zone is in UTC.
     pub fn parse_in_utc(text: &str) -> Result<OffsetSpec, String> {
-        OffsetSpec::parse_in(text, &TimeZone::UTC)
+        OffsetSpec::parse_with(text, |time| {
+            Time::parse_at(time, &Timestamp::now().to_zoned_datetime(TimeZone::UTC))
+        })
     }
 
-    fn parse_in(text: &str, zone: &TimeZone) -> Result<OffsetSpec, String> {
+    /// Refuses a time that may have been meant in UTC or in the local zone. The wrong one would skip records.
+    pub fn require_zone(self) -> Result<OffsetSpec, String> {
+        match self {
+            OffsetSpec::Time(Time::Local(_)) => Err("a time that sets committed offsets needs a zone, because \
+                the local zone is not UTC; add Z or an offset, as in 2026-03-01T12:00Z, 2026-03-01T12:00-08:00 or \
+                'yesterday UTC'"
+                .to_owned()),
+            position => Ok(position),
+        }
+    }
+
+    fn parse_with(text: &str, parse_time: fn(&str) -> Result<Time, String>) -> Result<OffsetSpec, String> {
         match text {
             "start" | "earliest" | "beginning" | "oldest" => return Ok(OffsetSpec::Start),
             "end" | "latest" | "newest" => return Ok(OffsetSpec::End),
             _ => {}
         }
         if let Some(time) = text.strip_prefix('@') {
-            return Time::parse_in(time, zone).map(OffsetSpec::Time);
+            return parse_time(time).map(OffsetSpec::Time);
         }
         if text.parse::<f64>().is_err()
-            && let Ok(time) = Time::parse_in(text, zone)
+            && let Ok(time) = parse_time(text)
         {
             return Ok(OffsetSpec::Time(time));
         }
@@ -85,12 +100,21 @@ impl FromStr for Time {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Time, String> {
-        Time::parse_in(text, &TimeZone::system())
+        let now = Timestamp::now();
+        let parse_in = |zone| Time::parse_at(text, &now.to_zoned_datetime(zone));
+        // An unknown zone is read as UTC, so only another one shows whether the text depends on it.
+        let other =
+            if is_local_zone_unknown() { TimeZone::fixed(jiff::tz::offset(1)) } else { TimeZone::UTC };
+        Ok(match parse_in(TimeZone::system())? {
+            Time::At(time) if parse_in(other) != Ok(Time::At(time)) => Time::Local(time),
+            time => time,
+        })
     }
 }
 
 impl Time {
-    fn parse_in(text: &str, zone: &TimeZone) -> Result<Time, String> {
+    /// A time without a zone is in that of `now`.
+    fn parse_at(text: &str, now: &ZonedDateTime) -> Result<Time, String> {
         if let Some(ago) = text.strip_prefix('-').and_then(units::millis) {
             return Ok(Time::Ago(ago));
         }
@@ -103,9 +127,9 @@ impl Time {
         let millis = match text.parse() {
             Ok(seconds @ 0..SECONDS_BELOW) => Some(seconds * 1000),
             Ok(millis) => Timestamp::from_millisecond(millis).ok().map(|_| millis),
-            Err(_) => with_fraction(text)
-                .or_else(|| parse_date_time(text, &Timestamp::now().to_zoned_datetime(zone.clone())))
-                .map(Timestamp::as_millisecond),
+            Err(_) => {
+                with_fraction(text).or_else(|| parse_date_time(text, now)).map(Timestamp::as_millisecond)
+            }
         };
         millis.map(|millis| Time::At(UnixMillis(millis))).ok_or_else(|| {
             "the time after @ must be a date (2026-03-01, 2026-03-01 12:00, 2026-03-01T12:00:00Z), \

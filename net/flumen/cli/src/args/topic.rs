@@ -205,13 +205,25 @@ Examples:
 
 /// `flumen group reset`
 #[derive(Args, Clone, Debug)]
+#[command(group = clap::ArgGroup::new("position").required(true))]
 pub struct ResetOffsets {
     /// The consumer group or subscription.
     pub name: String,
-    /// The new position: start, end, an offset, or a time such as 2026-12-21, @yesterday, @-1h30m or
-    /// @SECONDS.
-    #[arg(long, aliases = ["to-offset", "to-datetime"], value_name = "POSITION", allow_hyphen_values = true)]
-    pub to: OffsetSpec,
+    /// The new position: start, end, an offset, or a time such as 2026-12-21T03:00Z, @-1h30m or @SECONDS. A date
+    /// or time of day needs a zone, unless the local zone is UTC.
+    #[arg(
+        long,
+        alias = "to-offset",
+        value_name = "POSITION",
+        allow_hyphen_values = true,
+        group = "position"
+    )]
+    #[arg(value_parser = |text: &str| text.parse::<OffsetSpec>()?.require_zone())]
+    to: Option<OffsetSpec>,
+    /// As in Kafka: a time such as 2026-12-21T03:00:00.000, which is in UTC unless it has a zone.
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, group = "position")]
+    #[arg(value_parser = OffsetSpec::parse_in_utc)]
+    to_datetime: Option<OffsetSpec>,
     /// Reset only this topic.
     #[arg(long, value_name = "TOPIC")]
     pub topic: Option<String>,
@@ -222,4 +234,11 @@ pub struct ResetOffsets {
     /// Show the new offsets without committing them.
     #[arg(long)]
     pub dry_run: bool,
+}
+
+impl ResetOffsets {
+    /// The new position.
+    pub fn position(&self) -> OffsetSpec {
+        self.to.or(self.to_datetime).expect("the parser requires one of the flags")
+    }
 }

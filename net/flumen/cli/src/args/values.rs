@@ -74,7 +74,11 @@ pub fn due_time(text: &str) -> Result<flumen_model::UnixMillis, String> {
         zone such as Z, +09:00 or [America/New_York]; for a duration use --delay";
     match text.trim().trim_start_matches('@').parse() {
         // A number such as 1730 would be a second in 1970, which the node refuses.
-        Ok(Time::At(time)) if due_time::parse(time.0.to_string().as_bytes()).is_some() => Ok(time),
+        Ok(Time::At(time) | Time::Local(time))
+            if due_time::parse(time.0.to_string().as_bytes()).is_some() =>
+        {
+            Ok(time)
+        }
         _ => Err(HELP.to_owned()),
     }
 }

@@ -383,7 +383,7 @@ fn checked_offset(
     partition: &PartitionMetadata,
     args: &ResetOffsets,
 ) -> Result<Offset> {
-    let offset = node_client.resolve(partition, args.to)?;
+    let offset = node_client.resolve(partition, args.position())?;
     let states = node_client.describe_leaders(std::slice::from_ref(partition))?;
     let Some(state) = states.get(&partition.group) else { return Ok(offset) };
     if state.error.is_some() {
