@@ -3,6 +3,7 @@
 
 mod json;
 mod json_warnings;
+mod source;
 
 use super::lines::{Lines, as_text, has_bare_carriage_return, split};
 use crate::logging::StallNotes;
@@ -24,8 +25,10 @@ use flumen_wire::TopicMetadata;
 use indicatif::ProgressBar;
 use json_warnings::JsonWarnings;
 use serde::Serialize;
+use source::Source;
 use std::fs::File;
-use std::io::{BufReader, Read};
+use std::io::BufReader;
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -54,7 +57,8 @@ struct ProduceSummary {
 
 /// The input lines, and the state of the warnings about them.
 struct Input {
-    lines: Lines<BufReader<Box<dyn Read>>>,
+    lines: Lines<BufReader<Source>>,
+    source: Source,
     /// The input is a pipe or terminal, so buffered records are flushed before a read that may block.
     live: bool,
     bar: ProgressBar,
@@ -106,25 +110,24 @@ impl Input {
     }
 
     fn open(file: Option<&Path>) -> Result<Input> {
-        let of = |reader: Box<dyn Read>, name: &str| {
-            Lines::new(BufReader::with_capacity(READ_BYTES, reader), name)
+        let path = file.filter(|path| *path != Path::new("-"));
+        let name = path.map_or("standard input".to_owned(), |path| path.display().to_string());
+        let opened = match path {
+            Some(path) => File::open(path),
+            None => std::io::stdin().as_fd().try_clone_to_owned().map(File::from),
         };
-        let Some(path) = file.filter(|path| *path != Path::new("-")) else {
-            let lines = of(Box::new(std::io::stdin()), "standard input");
-            return Ok(Input { lines, live: true, bar: ProgressBar::hidden(), warned: Warned::default() });
-        };
-        let name = path.display().to_string();
-        let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
-        let (metadata, file) = opened.map_err(|error| {
+        let (metadata, file) = opened.and_then(|file| Ok((file.metadata()?, file))).map_err(|error| {
             Error::new(Code::InvalidRequest, format!("failed to read {name}: {error}; check --file"))
         })?;
-        let bar = if metadata.is_file() {
+        let bar = if metadata.is_file() && path.is_some() {
             progress::bytes("producing", metadata.len())
         } else {
             ProgressBar::hidden()
         };
+        let source = Source::new(file, &name, metadata.is_file());
         Ok(Input {
-            lines: of(Box::new(file), &name),
+            lines: Lines::new(BufReader::with_capacity(READ_BYTES, source.clone()), name),
+            source,
             live: !metadata.is_file(),
             bar,
             warned: Warned::default(),
@@ -135,6 +138,7 @@ impl Input {
 /// A producer, and the counts of its results.
 struct LineProducer {
     producer: Producer,
+    source: Source,
     /// The fields that all records share.
     template: NewRecord,
     separator: Option<String>,
@@ -152,7 +156,7 @@ struct LineProducer {
 }
 
 impl LineProducer {
-    fn open(args: &ProduceArgs, servers: &Servers) -> Result<LineProducer> {
+    fn open(args: &ProduceArgs, servers: &Servers, source: Source) -> Result<LineProducer> {
         // Reports an unknown topic immediately, instead of after the first line.
         let mut node_client = NodeClient::connect(servers)?;
         let topic = node_client.topic(&args.topic)?;
@@ -183,6 +187,7 @@ impl LineProducer {
         let separator = args.key_separator.as_deref().map(unescaped);
         Ok(LineProducer {
             producer,
+            source,
             template: pattern,
             separator,
             is_compacted: is_compacted(&topic),
@@ -207,6 +212,7 @@ impl LineProducer {
 
     fn send_json(&mut self, line: &[u8], args: &ProduceArgs) -> Result<()> {
         if line.trim_ascii().is_empty() {
+            self.source.add_finished_lines(1);
             return Ok(());
         }
         let mut record = json::record(line, &self.template, !args.repartition)?;
@@ -247,6 +253,9 @@ impl LineProducer {
             (Some(expected), true) => self.producer.append_at(&[record], expected).map(drop),
             (Some(expected), false) => self.producer.send_at(&[record], expected).map(drop),
         }?;
+        if is_large {
+            self.source.add_finished_lines(1);
+        }
         self.sent_bytes += bytes as u64;
         self.sent += 1;
         Ok(())
@@ -309,12 +318,17 @@ impl LineProducer {
 
     /// Collects completed results. Returns false if any record has failed.
     fn collect_results(&mut self) -> bool {
+        let mut acknowledged = 0;
         while let Some((_, result)) = self.producer.next_completed() {
-            if let Err(error) = result {
-                self.failed += 1;
-                self.first_error.get_or_insert(error);
+            match result {
+                Ok(_) => acknowledged += 1,
+                Err(error) => {
+                    self.failed += 1;
+                    self.first_error.get_or_insert(error);
+                }
             }
         }
+        self.source.add_finished_lines(acknowledged);
         self.first_error.is_none()
     }
 
@@ -441,7 +455,8 @@ pub(crate) fn run(args: &ProduceArgs, servers: &Servers, output: OutputFormat) -
             json::LINE_BYTES_MAX
         });
     }
-    let mut producer = LineProducer::open(args, servers)?;
+    let mut producer = LineProducer::open(args, servers, input.source.clone())?;
+    input.source.end_on_signals()?;
     let began = Instant::now();
     let read = producer.send_all(&mut input, args);
     producer.flush();
@@ -464,6 +479,7 @@ pub(crate) fn run(args: &ProduceArgs, servers: &Servers, output: OutputFormat) -
         output.print(&written, |_| String::new());
     }
     match (producer.first_error, read) {
+        (None, Err(_)) if input.source.is_cut() => Err(input.source.exit_by_signal()),
         (Some(error), _) | (None, Err(error)) => Err(error),
         (None, Ok(())) => Ok(Exit::Ok),
     }
