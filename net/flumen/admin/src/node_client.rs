@@ -357,6 +357,24 @@ impl NodeClient {
         Ok(self.call_shard(partition.shard, &ListOffsetsRequest { group: partition.group, of })?.offset)
     }
 
+    /// Waits until the transactions with records before `end` have ended, or until the deadline. Returns the
+    /// last stable offset.
+    pub fn await_stable(
+        &mut self,
+        partition: &PartitionMetadata,
+        end: Offset,
+        deadline: Instant,
+    ) -> Result<Offset> {
+        const POLL_INTERVAL: Duration = Duration::from_millis(50);
+        loop {
+            let stable = self.resolve(partition, OffsetSpec::End)?;
+            if stable >= end || Instant::now() >= deadline {
+                return Ok(stable);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
     /// Resolves a command-line position to an offset in a partition.
     pub fn resolve(&mut self, partition: &PartitionMetadata, position: OffsetSpec) -> Result<Offset> {
         let query = match position {

@@ -6,6 +6,7 @@ mod bounds;
 mod decoding;
 mod last;
 mod output;
+mod time_range;
 
 use super::committer::{OffsetCommitter, Offsets, retry_timeout};
 use crate::logging::StallNotes;
@@ -21,14 +22,16 @@ use flumen_cli::format::Format;
 use flumen_cli::print::{self, OutputFormat};
 use flumen_client::blocking::Subscriber;
 use flumen_client::{GroupSettings, OutOfRange, Record, Servers, Start, SubscriberSettings};
-use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
+use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, UnixMillis};
 use flumen_wire::{PartitionMetadata, TopicMetadata};
 use output::Output;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use time_range::TimeRange;
 
 /// The poll timeout, which bounds how long a signal goes unnoticed.
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
@@ -64,6 +67,9 @@ struct Consumer<'a> {
     ends: Offsets,
     /// The next offset to print for each partition, where known.
     next: Offsets,
+    times: Option<TimeRange>,
+    /// The first record of each partition that was left for a later run, so that no commit passes it.
+    deferred: BTreeMap<(Arc<str>, PartitionNumber), Record>,
     printed: u64,
     /// Whether the note about a lost connection has been printed.
     is_disconnected: bool,
@@ -76,6 +82,9 @@ struct Consumer<'a> {
 pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let args =
         &ConsumeArgs { to_end: args.to_end || args.until.is_some() || args.last.is_some(), ..args.clone() };
+    // Relative times are resolved once, so that the start offset and the range agree.
+    let now = flumen_admin::node_client::now();
+    let times = time_range::of(args, now)?;
     let decoding = Decoding::of(args)?;
     StallNotes::ExceptUnreachable.enable();
     let stop = stop_on_signals()?;
@@ -91,10 +100,10 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
     for topic in &topics {
         args.partition.iter().try_for_each(|number| NodeClient::partition(topic, *number).map(drop))?;
         if args.to_end {
-            bounds.add(&mut node_client, topic, args, &committed)?;
+            bounds.add(&mut node_client, topic, args, times.as_ref(), &committed)?;
         }
     }
-    let Bounds { ends, starts, corruption } = bounds;
+    let Bounds { ends, starts, corruption, hidden } = bounds;
     args.group
         .iter()
         .try_for_each(|name| print_group_notes(&mut node_client, name, &topics, &committed, args.from))?;
@@ -106,14 +115,16 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
         args,
         servers,
         stop: &stop,
-        subscriber: subscriber(args, &topics, &starts, servers)?,
+        subscriber: subscriber(args, &topics, &starts, now, servers)?,
         topics,
         format: if output == OutputFormat::Json { &Format::Json } else { &args.format },
         decoding,
-        out: Output::new(committer.is_none() && args.group.is_none()),
+        out: Output::new(!args.commits()),
         next: committer.as_ref().map(|committer| committer.committed().clone()).unwrap_or_default(),
         committer,
         ends,
+        times,
+        deferred: BTreeMap::new(),
         newest: Newest::default(),
         printed: 0,
         is_disconnected: false,
@@ -129,8 +140,8 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
             {}
             let is_at_end = args.to_end && consumer.is_at_end();
             consumer.close()?;
-            // The intact records were printed, but the exit code must show that they are not all.
-            corruption.filter(|_| is_at_end).map_or(Ok(Exit::Ok), Err)
+            // The readable records were printed, but the exit code must show that they are not all.
+            corruption.or(hidden).filter(|_| is_at_end).map_or(Ok(Exit::Ok), Err)
         }
         Err(error) => {
             // Commit what was printed before the error.
@@ -178,13 +189,14 @@ fn subscriber(
     args: &ConsumeArgs,
     topics: &[TopicMetadata],
     starts: &Offsets,
+    now: UnixMillis,
     servers: &Servers,
 ) -> Result<Subscriber> {
     let start = match args.from {
         OffsetSpec::Start => Start::Earliest,
         OffsetSpec::End => Start::Latest,
         OffsetSpec::Offset(offset) => Start::Offset(offset),
-        OffsetSpec::Time(time) => Start::Time(time.resolve(flumen_admin::node_client::now())),
+        OffsetSpec::Time(time) => Start::Time(time.resolve(now)),
     };
     let client = client(servers);
     if let Some(group) = &args.group {
@@ -340,13 +352,21 @@ impl Consumer<'_> {
         {
             return Ok(true);
         }
-        if let Some(raft_group) = raft_group {
-            self.next.insert(raft_group, record.offset.plus(1));
-            if let Some(last) = self.args.last.filter(|_| !self.args.per_partition) {
-                return self.newest.add(raft_group, record, last).map(|()| true);
-            }
+        self.next.extend(raft_group.zip(Some(record.offset.plus(1))));
+        if self.times.as_ref().is_some_and(|times| !times.contains(&record.timestamp)) {
+            self.defer(record);
+            return self.commit_if_due().map(|()| true);
         }
-        self.print(record)
+        match (raft_group, self.args.last.filter(|_| !self.args.per_partition)) {
+            (Some(raft_group), Some(last)) => self.newest.add(raft_group, record, last).map(|()| true),
+            _ => self.print(record),
+        }
+    }
+
+    fn defer(&mut self, record: Record) {
+        if self.args.commits() {
+            self.deferred.entry((record.topic.clone(), record.partition)).or_insert(record);
+        }
     }
 
     /// Refreshes a topic's metadata if a subscription has to commit an offset for a newly added partition.
@@ -361,7 +381,13 @@ impl Consumer<'_> {
     }
 
     fn print(&mut self, mut record: Record) -> Result<bool> {
-        let decoded = self.decoding.decode(&record);
+        let decoded = match self.decoding.decode(&record) {
+            Ok(decoded) => decoded,
+            Err(error) => {
+                self.defer(record);
+                return Err(error);
+            }
+        };
         // JSON has its own null.
         if record.value.is_none() && *self.format != Format::Json {
             record.value = self.args.null.clone().map(Into::into);
@@ -411,7 +437,7 @@ impl Consumer<'_> {
     }
 
     fn commit_if_due(&mut self) -> Result<()> {
-        if (self.committer.is_some() || self.args.group.is_some())
+        if self.args.commits()
             && self.last_commit.is_none_or(|last| last.elapsed() >= COMMIT_INTERVAL)
             && !self.is_stopped()
         {
@@ -437,10 +463,11 @@ impl Consumer<'_> {
             self.next.entry(raft_group).or_insert(position);
         }
         let mut written = self.next.clone();
-        for record in self.out.unwritten().iter().rev() {
-            written.extend(
-                raft_group_of(&self.topics, &record.topic, record.partition).zip(Some(record.offset)),
-            );
+        for record in self.out.unwritten().iter().chain(self.deferred.values()) {
+            if let Some(raft_group) = raft_group_of(&self.topics, &record.topic, record.partition) {
+                let offset = written.entry(raft_group).or_insert(record.offset);
+                *offset = record.offset.min(*offset);
+            }
         }
         self.committer.iter_mut().try_for_each(|committer| committer.commit(&written, self.stop))?;
         // Until a start offset is known, retry at every poll.
@@ -451,7 +478,8 @@ impl Consumer<'_> {
     }
 
     fn commit_as_member(&mut self, name: &str) -> Result<bool> {
-        let committed = self.subscriber.commit_before(self.out.unwritten(), Some(COMMIT_WAIT));
+        let undone = Vec::from_iter(self.out.unwritten().iter().chain(self.deferred.values()).cloned());
+        let committed = self.subscriber.commit_before(&undone, Some(COMMIT_WAIT));
         self.last_commit = Some(Instant::now());
         match committed.as_ref().map_err(|error| error.code) {
             Err(Code::Timeout) => return Ok(false),

@@ -244,3 +244,51 @@ fn a_deleted_partition_is_reported_instead_of_awaited() {
         assert!(error.code == Code::UnknownTopic && error.message.contains(cause), "{error}");
     }
 }
+
+#[test]
+fn a_time_range_has_exactly_its_records_although_their_timestamps_are_out_of_order() {
+    const START_SECONDS: u64 = 1_700_000_000;
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t", "--partitions", "1", "--set", "retention.ms=-1"]);
+    let line =
+        |second| format!("{{\"value\":\"{second}\",\"timestamp\":{}}}\n", (START_SECONDS + second) * 1000);
+    for batch in [&[1, 2, 9][..], &[3, 0, 5], &[6, 4, 7]] {
+        node.produce(&["t", "--format", "json"], &String::from_iter(batch.iter().copied().map(line)));
+    }
+    let at = |second| format!("@{}", START_SECONDS + second);
+    let read = |flags: &[&str], until| {
+        node.ok(&[&["consume", "t", "--until", &at(until)], flags].concat()).replace('\n', "")
+    };
+    assert_eq!(read(&["--from", &at(2)], 5), "234");
+    assert_eq!(read(&["--from", &at(4)], 7), "564");
+    assert_eq!(read(&["--last", "3"], 5), "304");
+    assert_eq!(read(&["--subscription", "s"], 5), "12304");
+    assert_eq!(committed_offset(&node, "s"), 2, "the next run gets the record that this one has left out");
+    assert_eq!(read(&["--subscription", "s"], 10), "9305647");
+}
+
+#[test]
+fn a_command_that_commits_offsets_never_guesses_a_time_zone() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t", "--partitions", "1", "--set", "retention.ms=-1"]);
+    // One record per hour of 1 January 2025, in UTC.
+    let line =
+        |hour: u64| format!("{{\"value\":\"\",\"timestamp\":{}}}\n", (1_735_689_600 + hour * 3600) * 1000);
+    node.produce(&["t", "--format", "json"], &String::from_iter((0..24).map(line)));
+    for (zone, command, code, offset) in [
+        ("PST8", "group reset g --topic t --to-datetime 2025-01-01T03:00:00.000", 0, 3),
+        ("PST8", "group reset g --to-datetime 2025-01-01T03:00:00.000-01:00", 0, 4),
+        ("PST8", "group reset g --to 2025-01-01T05:00", 64, 4),
+        ("PST8", "group reset g --to @yesterday", 64, 4),
+        ("No/Where", "group reset g --to 2025-01-01T05:00", 64, 4),
+        ("PST8", "consume t -e --group g --from 2025-01-01T05:00", 64, 4),
+        ("PST8", "consume t --subscription g --until 2025-01-01T05:00", 64, 4),
+        ("PST8", "group reset g --to 2025-01-01T05:00Z", 0, 5),
+        ("UTC", "group reset g --to 2025-01-01T06:00", 0, 6),
+        ("PST8", "group reset g --to @now", 0, 24),
+    ] {
+        let output = node.command(&Vec::from_iter(command.split(' '))).env("TZ", zone).output().unwrap();
+        assert_output(&output, code, if code == 0 { "" } else { "needs a zone" });
+        assert_eq!(committed_offset(&node, "g"), offset, "{command}");
+    }
+}

@@ -45,7 +45,10 @@ fn an_operator_finds_and_aborts_the_transaction_that_holds_back_consumers() {
     let id = "stuck\u{1b}[2J";
     let mut stuck = open(&node, id, "never");
     node.produce(&["t"], "second\n");
-    assert_eq!(ok(&node, "consume t --from start --to-end"), "first\n");
+    let incomplete = node.run(&["consume", "t", "--from", "start", "--to-end"]);
+    assert_output(&incomplete, 75, "an open transaction hides the records from offset 2 on");
+    assert_eq!(incomplete.stdout, b"first\n");
+    assert_eq!(ok(&node, "consume t --until 2"), "first\n");
     let listed = ok(&node, "transaction list --open");
     assert!(listed.contains("Ongoing") && !listed.contains("done") && !listed.contains('\u{1b}'), "{listed}");
     assert_output(&node.run(&["transaction", "describe", id]), 0, "partitions: t/0");
@@ -58,6 +61,20 @@ fn an_operator_finds_and_aborts_the_transaction_that_holds_back_consumers() {
     stuck.send(&NewRecord::to("t").value("third")).unwrap();
     stuck.commit().unwrap();
     assert_eq!(settled(&node), "first\nsecond\nthird\n");
+}
+
+#[test]
+fn reading_to_the_end_waits_for_a_short_transaction() {
+    let (_directory, node) = node();
+    ok(&node, "topic create t --partitions 1");
+    let mut short = open(&node, "short", "first");
+    node.produce(&["t"], "second\n");
+    std::thread::scope(|scope| {
+        let reading = scope.spawn(|| ok(&node, "consume t --from start --to-end"));
+        std::thread::sleep(Duration::from_secs(1));
+        short.commit().unwrap();
+        assert_eq!(reading.join().unwrap(), "first\nsecond\n");
+    });
 }
 
 #[test]

@@ -62,6 +62,11 @@ impl Decoder {
         Decoded { schema: frame.schema, json }
     }
 
+    /// Whether the last request has found the registry unreachable, or its login refused.
+    pub fn is_registry_unavailable(&self) -> bool {
+        self.outage.is_some()
+    }
+
     fn look_up(&mut self, id: SchemaId, part: Part) -> Result<&Schema> {
         let is_current = |entry: &Entry| entry.expires_at.is_none_or(|at| self.registry.now() < at);
         if !self.cache.get(id).is_some_and(is_current) {
@@ -79,6 +84,7 @@ impl Decoder {
         {
             return Err(cause.clone());
         }
+        self.outage = None;
         let failures_until = &mut self.failures_until[part as usize];
         if *failures_until > now + FAILURE_BURST * FAILURE_INTERVAL {
             return Err(

@@ -58,6 +58,7 @@ fn header(text: &str) -> Result<Header, String> {
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Each line becomes a record, without its line break (LF or CR LF). Exits once every record is acknowledged.
+After SIGTERM or Ctrl-C, it stores the lines that have arrived, or exits with 75 and says how many it did not.
 
 With --format json, a record keeps its key, value, headers, timestamp and partition; only the value is
 required. Retention counts from that timestamp, so old records need a long enough retention.ms.
@@ -135,7 +136,8 @@ On a terminal, control characters and bytes that are not UTF-8 are escaped. A pi
 bytes.
 
 A position is start, end, an offset, or a time: 2026-12-21, '2026-12-21 03:00' (local time unless a zone is
-given), @yesterday, @-1h30m, or @SECONDS or @MILLISECONDS since 1970.
+given), @yesterday, @-1h30m, or @SECONDS or @MILLISECONDS since 1970. With --group or --subscription, a date or
+time of day needs a zone, unless the local zone is UTC.
 
 Examples:
   flumen consume orders --group billing --from start
@@ -166,10 +168,12 @@ pub struct ConsumeArgs {
     /// Same as --from start.
     #[arg(long, conflicts_with = "from")]
     pub from_beginning: bool,
-    /// Stop at the current end of each partition. With --group, stop when the whole group has reached it.
+    /// Stop at the current end of each partition. With --group, stop when the whole group has reached it. Exits
+    /// with 75 if an open transaction hides records for 5 s.
     #[arg(short = 'e', long)]
     pub to_end: bool,
-    /// Stop before this position, or at the current end. Starts at the beginning unless --from is given.
+    /// Stop before this position, or at the current end. Starts at the beginning unless --from is given. A
+    /// time selects records by their timestamps, in whatever order they are, so it reads to the end of the log.
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     pub until: Option<OffsetSpec>,
     /// Print the newest N records, oldest first, and stop.
@@ -203,4 +207,11 @@ pub struct ConsumeArgs {
     /// The registry for `decode`.
     #[command(flatten)]
     pub registry: RegistryArgs,
+}
+
+impl ConsumeArgs {
+    /// Whether the offsets of the printed records are committed.
+    pub fn commits(&self) -> bool {
+        self.group.is_some() || self.subscription.is_some()
+    }
 }

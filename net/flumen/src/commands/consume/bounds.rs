@@ -3,6 +3,7 @@
 
 use super::last::start_of_last;
 use super::selected_partitions;
+use super::time_range::TimeRange;
 use crate::commands::committer::Offsets;
 use flumen_admin::node_client::NodeClient;
 use flumen_cli::args::records::ConsumeArgs;
@@ -13,9 +14,12 @@ use flumen_client::Record;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, UnixMillis};
 use flumen_wire::{PartitionState, TopicMetadata};
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 /// The maximum memory that `--last` uses to sort records.
 const HELD_BYTES_MAX: usize = 512 << 20;
+/// How long a topic's open transactions get to end.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The offsets of the partitions when the command starts.
 #[derive(Default)]
@@ -26,6 +30,8 @@ pub(super) struct Bounds {
     pub(super) starts: Offsets,
     /// The error to report if a partition ends in corrupt data.
     pub(super) corruption: Option<Error>,
+    /// The error to report if an open transaction hides records.
+    pub(super) hidden: Option<Error>,
 }
 
 impl Bounds {
@@ -34,9 +40,13 @@ impl Bounds {
         node_client: &mut NodeClient,
         topic: &TopicMetadata,
         args: &ConsumeArgs,
+        times: Option<&TimeRange>,
         committed: &Offsets,
     ) -> Result<()> {
         let mut states = node_client.describe(&topic.partitions)?;
+        // Once the command is bound to fail, further topics do not delay it.
+        let deadline =
+            Instant::now() + if self.hidden.is_some() { Duration::ZERO } else { TRANSACTION_TIMEOUT };
         for (number, partition) in selected_partitions(topic, args) {
             let partition_error =
                 |code, what: &str| Error::new(code, format!("partition {number} of {} {what}", topic.name));
@@ -60,22 +70,30 @@ impl Bounds {
                     &format!("ends at offset {end}, before {from}; use --from start or --from end"),
                 ));
             }
+            let until = match args.until {
+                None | Some(OffsetSpec::End | OffsetSpec::Time(_)) => Offset(u64::MAX),
+                Some(until) => node_client.resolve(partition, until)?,
+            };
             // The records of open transactions, and those after them, cannot be read yet.
             let is_intact = state.log_start < end && state.state != PartitionState::Damaged;
-            let end = if is_intact { node_client.resolve(partition, OffsetSpec::End)?.min(end) } else { end };
-            if end < state.high_watermark && args.until.is_none() {
-                flumen_cli::print::note(&format!(
-                    "warning: an open transaction hides the records of {}/{number} from offset {end} on; see \
-                     `flumen transaction list --open`",
-                    topic.name
+            let stable =
+                if is_intact { node_client.await_stable(partition, end.min(until), deadline)? } else { end };
+            if stable < end.min(until) {
+                self.hidden.get_or_insert(partition_error(
+                    Code::NotReady,
+                    &format!(
+                        "was not read to its end: an open transaction hides the records from offset {stable} on; \
+                         retry when it has ended, or find it with `flumen transaction list --open` and abort it"
+                    ),
                 ));
             }
-            let end = args.until.map_or(Ok(end), |until| node_client.resolve(partition, until))?.min(end);
+            // It can be beyond the earlier high watermark, which would split an awaited transaction.
+            let end = stable.min(until);
             // An empty partition is skipped, unless a committed offset has to pass the deleted records.
             if state.log_start < end || committed.get(&partition.group).is_some_and(|offset| *offset < end) {
                 self.ends.insert(partition.group, end);
                 if let Some(last) = args.last {
-                    let start = start_of_last(node_client, partition, state.log_start..end, last)?;
+                    let start = start_of_last(node_client, partition, state.log_start..end, times, last)?;
                     self.starts.insert(partition.group, start);
                 }
             }

@@ -45,17 +45,23 @@ impl Decoding {
         let mut registry = SchemaRegistry::new(settings, "--registry-");
         registry.load_files().map_err(|error| Error::new(Code::InvalidRequest, error.message))?;
         let decoder = Decoder::new(Box::new(registry));
-        Ok(Decoding::On(Box::new(RecordDecoder { decoder, parts, noted: BTreeSet::new() })))
+        Ok(Decoding::On(Box::new(RecordDecoder {
+            decoder,
+            parts,
+            commits: args.commits(),
+            noted: BTreeSet::new(),
+        })))
     }
 
+    /// Fails if the record would be committed undecoded while the registry is unavailable.
     #[inline]
-    pub(super) fn decode(&mut self, record: &Record) -> DecodedRecord {
+    pub(super) fn decode(&mut self, record: &Record) -> Result<DecodedRecord> {
         match self {
             Decoding::On(decoder) => {
-                return DecodedRecord {
-                    key: decoder.decode(record, Part::Key),
-                    value: decoder.decode(record, Part::Value),
-                };
+                return Ok(DecodedRecord {
+                    key: decoder.decode(record, Part::Key)?,
+                    value: decoder.decode(record, Part::Value)?,
+                });
             }
             Decoding::Hint if seems_to_have_schema(record) => {
                 print::note(
@@ -65,33 +71,47 @@ impl Decoding {
             }
             Decoding::Hint | Decoding::Off => {}
         }
-        DecodedRecord::default()
+        Ok(DecodedRecord::default())
     }
 }
 
 pub(super) struct RecordDecoder {
     decoder: Decoder,
     parts: DecodedParts,
+    /// Printed records are committed, so no later run would decode them.
+    commits: bool,
     /// The reasons that have been printed.
     noted: BTreeSet<String>,
 }
 
 impl RecordDecoder {
-    fn decode(&mut self, record: &Record, part: Part) -> Option<Decoded> {
-        let decoded = self.decoder.decode(frame(record, part).filter(|_| self.parts.includes(part))?);
+    fn decode(&mut self, record: &Record, part: Part) -> Result<Option<Decoded>> {
+        let Some(frame) = frame(record, part).filter(|_| self.parts.includes(part)) else { return Ok(None) };
+        let decoded = self.decoder.decode(frame);
         let name = if part == Part::Key { "key" } else { "value" };
+        let Record { topic, partition, offset, .. } = record;
+        if let Err(reason) = &decoded.json
+            && self.commits
+            && self.decoder.is_registry_unavailable()
+        {
+            let message = format!(
+                "failed to decode the {name} of {topic}/{partition} {offset}: {}; it is not committed, so run \
+                 the command again when the registry is available",
+                escape::line(reason)
+            );
+            return Err(Error::new(Code::NotReady, message));
+        }
         if let Err(reason) = &decoded.json
             && self.noted.len() < NOTES_MAX
             && self.noted.insert(format!("{name} {reason}"))
         {
-            let Record { topic, partition, offset, .. } = record;
             print::note(&format!(
                 "note: the {name} of {topic}/{partition} {offset} is printed raw, as later ones may be: schema {}: {}",
                 decoded.schema,
                 escape::line(reason)
             ));
         }
-        Some(decoded)
+        Ok(Some(decoded))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The start offset for `--last` in a partition. With compaction or transactions, a difference of offsets is
 //! no record count.
 
+use super::time_range::TimeRange;
 use flumen_admin::node_client::NodeClient;
 use flumen_model::batch::{BatchView, Batches};
 use flumen_model::node::limits::DECOMPRESSED_BYTES_MAX;
@@ -10,12 +11,13 @@ use std::ops::Range;
 
 const FETCH_BYTES: u32 = 256 * 1024;
 
-/// The offset from which `offsets` has `count` records, or its start if it has fewer. Counts backwards in
-/// ranges of doubling length.
+/// The offset from which `offsets` has `count` records within `times`, or its start if it has fewer. Counts
+/// backwards in ranges of doubling length.
 pub(super) fn start_of_last(
     node_client: &mut NodeClient,
     partition: &PartitionMetadata,
     offsets: Range<Offset>,
+    times: Option<&TimeRange>,
     count: u64,
 ) -> Result<Offset> {
     let mut search = || {
@@ -24,9 +26,9 @@ pub(super) fn start_of_last(
         let mut length = count;
         while missing > 0 && end > offsets.start {
             let start = Offset(end.0.saturating_sub(length)).max(offsets.start);
-            let (found, _) = count_records(node_client, partition, start..end, u64::MAX)?;
+            let (found, _) = count_records(node_client, partition, start..end, times, u64::MAX)?;
             if found > missing {
-                return Ok(count_records(node_client, partition, start..end, found - missing)?.1);
+                return Ok(count_records(node_client, partition, start..end, times, found - missing)?.1);
             }
             end = start;
             missing -= found;
@@ -38,7 +40,7 @@ pub(super) fn start_of_last(
         // The log start offset has passed the range, so all remaining records are among the last.
         Err(Error { code: Code::OffsetOutOfRange, .. }) => Ok(offsets.start),
         // The subscriber prints the records before the corrupt ones, and then reports them.
-        Err(Error { code: Code::Corrupt, .. }) => {
+        Err(Error { code: Code::Corrupt, .. }) if times.is_none() => {
             Ok(Offset(offsets.end.0.saturating_sub(count)).max(offsets.start))
         }
         start => start,
@@ -50,6 +52,7 @@ fn count_records(
     node_client: &mut NodeClient,
     partition: &PartitionMetadata,
     range: Range<Offset>,
+    times: Option<&TimeRange>,
     count_max: u64,
 ) -> Result<(u64, Offset)> {
     let mut offset = range.start;
@@ -61,7 +64,7 @@ fn count_records(
         let batches = node_client.call_shard(partition.shard, &fetch)?.batches;
         let from = offset;
         for batch in Batches::new(&batches).take_while(|batch| batch.base_offset() < range.end) {
-            visit_records(&batch, |records| {
+            visit_records(&batch, times, |records| {
                 let (start, end) = (records.start.max(from), records.end.min(range.end));
                 let counted = end.0.saturating_sub(start.0).min(count_max - count);
                 if counted > 0 {
@@ -78,15 +81,24 @@ fn count_records(
     Ok((count, counted_to))
 }
 
-/// Passes the offsets of a batch's records to `visit` in order.
-fn visit_records(batch: &BatchView<'_>, mut visit: impl FnMut(Range<Offset>)) -> Result<()> {
+/// Passes the offsets of a batch's records within `times` to `visit` in order.
+fn visit_records(
+    batch: &BatchView<'_>,
+    times: Option<&TimeRange>,
+    mut visit: impl FnMut(Range<Offset>),
+) -> Result<()> {
     if batch.is_control() {
         return Ok(());
     }
-    if !batch.has_gaps() {
+    if !batch.has_gaps() && times.is_none() {
         visit(batch.base_offset()..batch.next_offset());
         return Ok(());
     }
-    records::open(batch, &mut Vec::new(), DECOMPRESSED_BYTES_MAX)?
-        .try_for_each(|record| record.map(|record| visit(record.offset..record.offset.plus(1))))
+    for record in records::open(batch, &mut Vec::new(), DECOMPRESSED_BYTES_MAX)? {
+        let record = record?;
+        if times.is_none_or(|times| times.contains(&record.timestamp)) {
+            visit(record.offset..record.offset.plus(1));
+        }
+    }
+    Ok(())
 }

@@ -3,7 +3,6 @@
 use flumen_admin::jobs::{self, Cancellation, JobList, ListLimits};
 use flumen_admin::node_client::NodeClient;
 use flumen_cli::args::queue::{CancelArgs, JobSelection, JobsArgs};
-use flumen_cli::args::values::OffsetSpec;
 use flumen_cli::print::table::{Align, Table};
 use flumen_cli::print::{OutputFormat, note, units};
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, UnixMillis};
@@ -14,7 +13,6 @@ use std::time::{Duration, Instant};
 
 /// How long a cancellation waits for the transactions that are open at its start.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A key is searched in every partition, because producers may differ in their partitioner.
 fn scans(jobs: &JobSelection, client: &mut NodeClient) -> Result<Vec<(usize, ScanJobsRequest)>> {
@@ -86,14 +84,7 @@ fn await_transactions(
 ) -> Result<bool> {
     let partition = NodeClient::partition(topic, number)?;
     let end = client.describe_leader(topic, number)?.high_watermark;
-    let deadline = Instant::now() + timeout;
-    while client.resolve(partition, OffsetSpec::End)? < end {
-        if Instant::now() >= deadline {
-            return Ok(false);
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Ok(true)
+    Ok(client.await_stable(partition, end, Instant::now() + timeout)? >= end)
 }
 
 pub(super) fn cancel(args: &CancelArgs, client: &mut NodeClient, output: OutputFormat) -> Result<()> {

@@ -105,6 +105,28 @@ fn a_failed_login_or_connection_gives_raw_bytes_and_never_shows_a_password() {
 }
 
 #[test]
+fn a_record_is_not_committed_while_its_registry_is_unreachable() {
+    let (directory, node) = node();
+    node.ok(&["topic", "create", "t", "--partitions", "1"]);
+    node.produce(&["t"], "no schema\n");
+    node.produce(&["t", "--format", "json"], RECORDS);
+    let file = password_file(directory.path(), PASSWORD);
+    for reader in [["--group", "g"], ["--subscription", "s"]] {
+        let consume = |url: &str| {
+            let login =
+                ["--decode", "--registry", url, "--registry-user", "ann", "--registry-password-file", &file];
+            node.run(&[&CONSUME[..], &reader, &login].concat())
+        };
+        let stopped = consume(&format!("http://{}", free_address()));
+        assert_output(&stopped, 75, "t/0 1: failed to read from the schema registry");
+        assert_eq!(stopped.stdout, b"no schema\n");
+        let resumed = consume(&registry());
+        assert_output(&resumed, 0, "the registry has no such schema");
+        assert!(resumed.stdout.starts_with(ORDER.as_bytes()));
+    }
+}
+
+#[test]
 fn a_password_in_the_wrong_setting_is_refused_and_not_repeated() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("flumen.toml");
