@@ -64,15 +64,13 @@ impl<B: IoBackend> Server<B> {
     }
 
     async fn disconnect_stale_clients(self: Rc<Self>) {
-        let (mode, Some(since)) = (self.client_failover(), self.outage.borrow().since(self.backend().now()))
-        else {
-            return;
-        };
+        let (mode, now) = (self.client_failover(), self.backend().now());
+        let Some(since) = self.outage.borrow().since(now) else { return };
         let mut closed = 0;
         for step in self.connections.list().chunks(DELIVERIES_PER_STEP) {
             for connection in step.iter().filter_map(|weak| weak.upgrade()) {
                 let RequestContext { profile, software, .. } = &connection.context;
-                if !profile.has_metadata_since(since) && profile.may_disconnect(mode, &software.borrow()) {
+                if profile.is_due(since, now) && profile.may_disconnect(mode, &software.borrow()) {
                     closed += 1;
                     if !profile.defer_disconnect(&software.borrow()) {
                         drop(self.backend().spawn(connection.clone().drain_and_close()));

@@ -4,9 +4,13 @@ use flumen_io::Mono;
 use flumen_kafka::Api;
 use flumen_model::node::live::ClientFailover;
 use std::cell::Cell;
+use std::time::Duration;
 
 /// The oldest version with which the client suite has shown that a disconnect does no harm.
 const LIBRDKAFKA_MIN: (u32, u32) = (2, 10);
+/// The default of librdkafka's `reconnect.backoff.max.ms`. Its backoff counts from its last attempt to connect, so
+/// it replaces an older connection at once.
+pub(super) const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 /// The use of a connection, in the order of the care that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +32,8 @@ pub(crate) struct ClientProfile {
     role: Cell<Role>,
     connected_at: Mono,
     metadata_at: Cell<Option<Mono>>,
+    /// A Metadata request waits, usually for an election. Its retry could go to the dead node.
+    awaits_metadata: Cell<bool>,
     /// The connection closes in place of its next fetch.
     ends_at_next_fetch: Cell<bool>,
     has_new_batches: Cell<bool>,
@@ -39,6 +45,7 @@ impl ClientProfile {
             role: Cell::new(Role::Unknown),
             connected_at: now,
             metadata_at: Cell::new(None),
+            awaits_metadata: Cell::new(false),
             ends_at_next_fetch: Cell::new(false),
             has_new_batches: Cell::new(false),
         }
@@ -47,6 +54,7 @@ impl ClientProfile {
     /// Records a request other than Produce.
     #[inline]
     pub(crate) fn record_request(&self, api: Api) {
+        self.awaits_metadata.set(api == Api::Metadata);
         self.raise(match api {
             Api::Fetch => Role::Consumer,
             // Clients send these to any broker, and retry them.
@@ -84,6 +92,7 @@ impl ClientProfile {
 
     pub(super) fn record_metadata(&self, now: Mono) {
         self.metadata_at.set(Some(now));
+        self.awaits_metadata.set(false);
     }
 
     pub(super) fn connected_at(&self) -> Mono {
@@ -92,6 +101,14 @@ impl ClientProfile {
 
     pub(super) fn has_metadata_since(&self, since: Mono) -> bool {
         self.metadata_at.get().is_some_and(|at| at >= since)
+    }
+
+    /// Whether a turn at `now` of the outage that began at `since` applies to this connection. The client of a
+    /// connection from after `since` may have refreshed through another node, and must not wait to reconnect.
+    pub(super) fn is_due(&self, since: Mono, now: Mono) -> bool {
+        !self.has_metadata_since(since)
+            && !self.awaits_metadata.get()
+            && (self.connected_at < since || now.since(self.connected_at) >= RECONNECT_BACKOFF_MAX)
     }
 
     pub(crate) fn has_produced(&self) -> bool {
@@ -133,10 +150,16 @@ pub(crate) fn is_java(software: &str) -> bool {
     software.starts_with("apache-kafka-java ")
 }
 
-/// Confluent's bindings append the library's version to their own.
+/// Confluent's bindings for Go and .NET send the library's version as their own. Those for Python and JavaScript
+/// append it, after `-rdkafka-` and `-librdkafka-`.
 fn librdkafka_version(software: &str) -> Option<(u32, u32)> {
-    let of_binding = || Some(software.split_once("-rdkafka-")?.1);
-    major_and_minor(software.strip_prefix("librdkafka ").or_else(of_binding)?.trim_start_matches('v'))
+    let (name, version) = software.split_once(' ')?;
+    let version = match version.split_once("rdkafka-") {
+        Some((_, appended)) => appended,
+        None if ["librdkafka", "confluent-kafka-go", "confluent-kafka-dotnet"].contains(&name) => version,
+        None => return None,
+    };
+    major_and_minor(version.trim_start_matches('v'))
 }
 
 fn major_and_minor(version: &str) -> Option<(u32, u32)> {
@@ -170,6 +193,31 @@ mod tests {
         }
         for software in ["", "sarama 1.45.0", "librdkafka 2.9.9", "apache-kafka-java 2.8.2", "librdkafka x"] {
             assert_eq!(closes(software, fetch), [false, true], "{software}");
+        }
+    }
+
+    #[test]
+    fn a_connection_stays_open_while_its_refresh_waits_and_after_it() {
+        let profile = ClientProfile::new(Mono(0));
+        let is_due = || profile.is_due(Mono(1), Mono(3));
+        assert!(is_due());
+        profile.record_request(Api::Metadata);
+        assert!(!is_due());
+        profile.record_metadata(Mono(2));
+        assert!(!is_due());
+    }
+
+    #[test]
+    fn a_binding_counts_with_the_version_of_its_librdkafka() {
+        for (software, version) in [
+            ("confluent-kafka-go 2.12.0", Some((2, 12))),
+            ("confluent-kafka-go v2.3.0-dirty", Some((2, 3))),
+            ("confluent-kafka-dotnet 2.10.1", Some((2, 10))),
+            ("confluent-kafka-javascript 1.6.0-librdkafka-2.12.0", Some((2, 12))),
+            ("confluent-kafka-python 2.12.0-rdkafka-2.9.0", Some((2, 9))),
+            ("confluent-kafka-javascript 3.0.0", None),
+        ] {
+            assert_eq!(librdkafka_version(software), version, "{software}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! The schedule by which the surviving nodes close connections. They take turns: a client that lost all its
 //! other connections at once would send its Metadata request to the dead node. No I/O.
 
+use super::client_profile::RECONNECT_BACKOFF_MAX;
 use flumen_io::Mono;
 use flumen_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,8 @@ const TURN: Duration = Duration::from_millis(500);
 const TURNS_MAX: usize = 4;
 /// A client's refresh may go to the dead node, so each node has several turns.
 const ROUNDS: usize = 3;
+/// A client that has reconnected within a second of one round can be disconnected in the next.
+const ROUND: Duration = RECONNECT_BACKOFF_MAX.saturating_add(Duration::from_secs(1));
 /// A node starts at most one outage in this time, so that a flapping link does not keep closing connections.
 const QUIET_TIME: Duration = Duration::from_secs(60);
 
@@ -46,14 +49,15 @@ impl Outage {
         let Some(since) = self.since(now).filter(|_| self.rounds_done < ROUNDS) else { return false };
         let (rank, survivors) = turn();
         let turns = survivors.clamp(2, TURNS_MAX);
-        let is_due = now.since(since) >= TURN * (self.rounds_done * turns + rank % turns) as u32;
+        let is_due = now.since(since) >= ROUND * self.rounds_done as u32 + TURN * (rank % turns) as u32;
         self.rounds_done += usize::from(is_due);
         is_due
     }
 
     /// When Metadata began to omit a node that is still dead. `None` once the last turn is over.
     pub(super) fn since(&self, now: Mono) -> Option<Mono> {
-        self.since.filter(|since| now.since(*since) <= TURN * (ROUNDS * TURNS_MAX + 1) as u32)
+        self.since
+            .filter(|since| now.since(*since) <= ROUND * (ROUNDS - 1) as u32 + TURN * (TURNS_MAX + 1) as u32)
     }
 }
 
@@ -76,11 +80,11 @@ mod tests {
 
     #[test]
     fn survivors_alternate_for_three_rounds() {
-        assert_eq!([0, 1].map(|rank| turns(rank, |tenth| tenth >= 30)), [[30, 40, 50], [35, 45, 55]]);
+        assert_eq!([0, 1].map(|rank| turns(rank, |tenth| tenth >= 30)), [[30, 140, 250], [35, 145, 255]]);
     }
 
     #[test]
     fn a_return_ends_the_turns_and_a_flapping_node_causes_them_once_a_minute() {
-        assert_eq!(turns(0, |tenth| tenth % 50 < 15), [0, 10, 600, 610]);
+        assert_eq!(turns(0, |tenth| tenth % 50 < 15), [0, 600]);
     }
 }

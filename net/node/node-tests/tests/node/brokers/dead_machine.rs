@@ -52,6 +52,20 @@ fn survivors_take_turns_to_close_consumers_and_spare_a_producer_without_idempote
 }
 
 #[test]
+fn a_client_that_has_reconnected_is_disconnected_again_only_after_its_longest_backoff() {
+    on_three(4, |three| async move {
+        three.make(topic("orders", 3, 3, &[])).await;
+        let first = consumer(&three, 1).await;
+        let second_lifetime = async {
+            closed_after(&three, &first).await.unwrap();
+            closed_after(&three, &consumer(&three, 1).await).await
+        };
+        let lifetime = join2(second_lifetime, three.pause(&[3], 2 * WATCH_TIME)).await.0.unwrap();
+        assert!(lifetime >= 10 * SECOND, "{lifetime:?}");
+    });
+}
+
+#[test]
 fn a_killed_process_or_a_short_pause_closes_no_connection() {
     on_three(2, |three| async move {
         three.make(topic("orders", 3, 3, &[])).await;
