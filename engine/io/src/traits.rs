@@ -325,11 +325,10 @@ pub trait File: Clone + 'static {
     /// The size in bytes.
     fn size(&self) -> io::Result<u64>;
 
-    /// Whether the file has no name any more. Its contents are lost when it is closed.
-    fn is_unlinked(&self) -> io::Result<bool>;
-
-    /// Its device and inode. Two open files have the same only if they are one file.
-    fn identity(&self) -> io::Result<(u64, u64)>;
+    /// Whether `path` names this file, directly or through links and mounts. It is false after the file or a
+    /// directory above it was deleted, moved or replaced. It waits for no disk while it is true, because the
+    /// kernel caches the path of an open file.
+    fn is_at(&self, path: &Path) -> io::Result<bool>;
 }
 
 /// A listening socket. Dropping it stops accepting.

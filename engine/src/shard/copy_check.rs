@@ -6,8 +6,8 @@ use super::event_summary::summarize;
 use crate::metadata::{self, MetadataView, NodeState};
 use crate::partition::{Partition, PartitionCommand};
 use crate::partition_name::log_partition;
-use flumen_io::IoBackend;
 use flumen_io::local::ScanPacer;
+use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::ReadBudget;
 use flumen_model::node::limits::BACKFILL_CHUNK_BYTES;
 use flumen_model::{Offset, RaftGroupId};
@@ -17,8 +17,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A running node compares its files this often. Each comparison costs one `stat` per segment.
-const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// A comparison of the files costs one `stat` per segment, so its interval grows with their number.
+const FILE_CHECK_INTERVAL_PER_SEGMENT: Duration = Duration::from_millis(50);
+const FILE_CHECK_INTERVAL_MIN: Duration = Duration::from_secs(5);
+const FILE_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(600);
+/// A write that finds a file gone causes a comparison within this time.
+const FILE_CHECK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of one shard's checks.
 #[derive(Default)]
@@ -82,27 +86,34 @@ impl<B: IoBackend> Shard<B> {
         self.copy_checks.is_checking_files.set(true);
         let this = self.clone();
         drop(self.backend.spawn(async move {
-            this.check_files_of(this.partitions()).await;
+            let mut due = this.check_files_of(this.partitions()).await;
             this.copy_checks.is_checking_files.set(false);
             this.progress.notify_all();
             let (backend, shard) = (this.backend.clone(), Rc::downgrade(&this));
             drop(this);
             loop {
-                backend.sleep(FILE_CHECK_INTERVAL).await;
+                backend.sleep(FILE_CHECK_POLL_INTERVAL).await;
                 let Some(this) = shard.upgrade().filter(|shard| !shard.closing.get()) else { return };
-                // The files of an incomplete replica are still being written.
-                let complete = this.partitions().into_iter().filter(|partition| partition.log.is_complete());
-                this.check_files_of(complete).await;
+                if this.log.take_file_check_request() || backend.now() >= due {
+                    // The files of an incomplete replica are still being written.
+                    let complete = this.partitions().into_iter().filter(|one| one.log.is_complete());
+                    due = this.check_files_of(complete).await;
+                }
             }
         }));
     }
 
-    async fn check_files_of(&self, partitions: impl IntoIterator<Item = Rc<Partition<B>>>) {
+    /// Returns the time of the next comparison.
+    async fn check_files_of(self: &Rc<Self>, partitions: impl IntoIterator<Item = Rc<Partition<B>>>) -> Mono {
         let mut pacer = ScanPacer::new(&self.backend);
+        let mut interval = Duration::ZERO;
         for partition in partitions {
             self.check_files(&partition).await;
+            let segments = partition.log.segments().map_or(0, |segments| segments.segments());
+            interval += FILE_CHECK_INTERVAL_PER_SEGMENT * segments.max(1) as u32;
             pacer.pause().await;
         }
+        self.backend.now().plus(interval.clamp(FILE_CHECK_INTERVAL_MIN, FILE_CHECK_INTERVAL_MAX))
     }
 
     /// Returns once the replicas' reports include the result of the file check.
@@ -112,19 +123,28 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    async fn check_files(&self, partition: &Partition<B>) {
+    async fn check_files(self: &Rc<Self>, partition: &Rc<Partition<B>>) {
         let is_listed = self.view.borrow().partition(partition.raft_group()).is_some();
         let is_wanted = || !self.closing.get() && !partition.closed.get() && partition.corruption().is_none();
         let Some(segments) = partition.log.segments().filter(|_| is_listed && is_wanted()) else { return };
+        if segments.repairer().has_suspects() {
+            self.locate_corruption(partition).await;
+        }
         let missing = segments.repairer().missing_files(&self.backend, newest_log_start(partition)).await;
         let Some(first) = missing.first().filter(|_| is_wanted()) else { return };
+        if let Some(index) = segments.repairer().last_reference_into(&missing) {
+            // A start would end the log at the first batch that it cannot read back, before all later records.
+            let (log, raft_group) = (self.log.clone(), partition.log.clone());
+            drop(self.backend.spawn(async move { log.checkpointed_up_to(&raft_group, index).await }));
+        }
         if self.has_only_copy(partition) {
             // It stays writable until a read needs those records, as with any corruption that is not found yet.
-            missing.iter().for_each(|one| segments.repairer().note_missing_file(one));
-            log_partition!(error, partition.name(), files = missing.len(), from = first.from.0,
-                first = %first.corruption.file.display(),
-                "segment files are missing or too short, and there is no other replica; stop the node, and put \
-                 them back or run `flumen repair`");
+            if segments.repairer().note_missing_file(missing.last().unwrap_or(first)) {
+                log_partition!(error, partition.name(), files = missing.len(), from = first.from.0,
+                    first = %first.corruption.file.display(),
+                    "segment files are missing or too short, and there is no other replica; stop the node, and \
+                     put them back or run `flumen repair`");
+            }
         } else {
             missing.iter().for_each(|one| segments.repairer().mark_for_rewrite(one));
             self.fail_over_corrupt_replica(partition, first);

@@ -67,7 +67,7 @@ impl<B: IoBackend> Shard<B> {
         let mut is_failing = false;
         let mut next_stall_log = self.backend.now();
         while !self.closing.get() && !self.drive_state.has_failed {
-            self.log.journal().check_in_place(&self.backend).await;
+            self.log.journal().check_in_place();
             let seen = self.log.check_disk_space().await;
             seen.iter().for_each(|free| self.record_free_space(*free));
             self.update_free_space();

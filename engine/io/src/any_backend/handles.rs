@@ -9,6 +9,7 @@ use std::future::Future;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::ops::Range;
+use std::path::Path;
 
 impl<O: Buf, G: Buf> Buf for Any<O, G> {
     fn bytes(&self) -> &[u8] {
@@ -102,12 +103,8 @@ impl<O: File, G: File> File for Any<O, G> {
         dispatch!(self, file => file.size())
     }
 
-    fn is_unlinked(&self) -> io::Result<bool> {
-        dispatch!(self, file => file.is_unlinked())
-    }
-
-    fn identity(&self) -> io::Result<(u64, u64)> {
-        dispatch!(self, file => file.identity())
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        dispatch!(self, file => file.is_at(path))
     }
 }
 

@@ -215,11 +215,7 @@ impl File for CoreFile {
         self.watch(blocking::size(self.0.file.as_raw_fd()))
     }
 
-    fn is_unlinked(&self) -> io::Result<bool> {
-        blocking::is_unlinked(self.0.file.as_raw_fd())
-    }
-
-    fn identity(&self) -> io::Result<(u64, u64)> {
-        blocking::identity(self.0.file.as_raw_fd())
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        blocking::is_at(self.0.file.as_raw_fd(), path)
     }
 }

@@ -303,11 +303,7 @@ impl File for GlommioFile {
         self.0.watch(self.0.size())
     }
 
-    fn is_unlinked(&self) -> io::Result<bool> {
-        calls::is_unlinked(self.0.plain.fd())
-    }
-
-    fn identity(&self) -> io::Result<(u64, u64)> {
-        calls::identity(self.0.plain.fd())
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        calls::is_at(self.0.plain.fd(), path)
     }
 }

@@ -3,14 +3,14 @@
 
 use super::backend::{FLUSH_NANOS, MemBackend};
 use super::disk_faults::Target;
-use super::names::Inode;
+use super::names::{Inode, Node};
 use super::trace::EventKind;
 use crate::check;
 use crate::traits::{Access, Buf, Durability, File};
 use bytes::Bytes;
 use std::future::Future;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 const READ_NANOS: u64 = 50_000;
@@ -183,11 +183,7 @@ impl File for MemFile {
         Ok(self.0.backend.disk().size(self.0.inode))
     }
 
-    fn is_unlinked(&self) -> io::Result<bool> {
-        Ok(!self.0.backend.disk().tree().is_linked(self.0.inode))
-    }
-
-    fn identity(&self) -> io::Result<(u64, u64)> {
-        Ok((0, self.0.inode))
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        Ok(matches!(self.0.backend.disk().tree().find(path), Ok(Node::File(inode)) if inode == self.0.inode))
     }
 }

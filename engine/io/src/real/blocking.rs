@@ -4,6 +4,7 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::traits::{PathKind, Space};
@@ -112,14 +113,13 @@ pub(crate) fn size(fd: RawFd) -> io::Result<u64> {
     Ok(stat(fd)?.st_size as u64)
 }
 
-/// Whether an open file has no name any more. Never blocks for long.
-pub(crate) fn is_unlinked(fd: RawFd) -> io::Result<bool> {
-    Ok(stat(fd)?.st_nlink == 0)
-}
-
-/// The device and inode of an open file. Never blocks for long.
-pub(crate) fn identity(fd: RawFd) -> io::Result<(u64, u64)> {
-    stat(fd).map(|stat| (stat.st_dev, stat.st_ino))
+/// Whether a path names an open file. Never blocks for long.
+pub(crate) fn is_at(fd: RawFd, path: &Path) -> io::Result<bool> {
+    match std::fs::metadata(path) {
+        Ok(named) => stat(fd).map(|own| (own.st_dev, own.st_ino) == (named.dev(), named.ino())),
+        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(false),
+        Err(e) => Err(e),
+    }
 }
 
 fn stat(fd: RawFd) -> io::Result<libc::stat> {

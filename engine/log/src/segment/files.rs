@@ -104,6 +104,8 @@ pub struct OpenFiles<B: IoBackend> {
     pub(super) dir_syncs: DirSyncs,
     /// A directory fsync failed, so it is unknown which directory entries are durable.
     pub(super) dir_sync_failed: Cell<bool>,
+    /// A write has found a file that is short or not in place.
+    pub(crate) needs_file_check: Cell<bool>,
     pub(crate) scheduler: IoScheduler,
     pub(crate) deletions: DeletionPacer,
     /// The segments that trims have deleted or recycled.
@@ -125,6 +127,7 @@ impl<B: IoBackend> OpenFiles<B> {
             recycled: RecycledFiles::default(),
             dir_syncs: DirSyncs::default(),
             dir_sync_failed: Cell::new(false),
+            needs_file_check: Cell::new(false),
             scheduler: IoScheduler::default(),
             deletions: DeletionPacer::default(),
             segments_deleted: Cell::new(0),

@@ -5,6 +5,7 @@ pub(super) mod batch_stream;
 pub(super) mod bypass;
 pub(super) mod bypass_state;
 pub(super) mod flush;
+mod in_place;
 pub(super) mod staging;
 mod sync;
 
@@ -102,7 +103,7 @@ impl WriterState {
         self.may_have_next_files = false;
     }
 
-    /// Excludes deleted or replaced files from the next fsync, which fails on a missing file.
+    /// Excludes deleted or replaced files from the next fsync.
     pub(super) fn forget_dirty(&mut self, is_gone: impl Fn(u64, FileKind) -> bool) {
         self.dirty.retain(|&(base_offset, kind)| !is_gone(base_offset, kind));
     }

@@ -11,7 +11,7 @@ use crate::segment::{BatchRef, BypassWrite};
 use crate::semaphore::Semaphore;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::{BLOCK_BYTES, BYPASS_BYTES_IN_FLIGHT_MAX};
-use flumen_model::{Code, Offset, RaftGroupId, Result};
+use flumen_model::{Offset, RaftGroupId, Result};
 use flumen_replication::{EntryKind, Write};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -233,7 +233,7 @@ impl<B: IoBackend> ShardLog<B> {
             bypass.idle_since.set(Some(self.backend.now()));
         }
         match written {
-            Ok(buffer) => {
+            Ok(Some(buffer)) => {
                 let at = |position: u64| (position - locations[0].1.position) as usize;
                 let batches = locations
                     .iter()
@@ -251,7 +251,7 @@ impl<B: IoBackend> ShardLog<B> {
                 });
             }
             // Fall back to the journal, whose space is preallocated.
-            Err(error) if error.code == Code::DiskFull => bypass.complete(log.raft_group(), number, &[]),
+            Ok(None) => bypass.complete(log.raft_group(), number, &[]),
             Err(error) => return self.journal.fail(log.label().annotate(error)),
         }
         while let Some(append) = bypass.release(log.raft_group()) {

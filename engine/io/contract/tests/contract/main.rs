@@ -100,7 +100,7 @@ macro_rules! whole_contract {
                 create_new_rejects_an_existing_file,
             }
             names::{
-                an_open_file_is_unlinked_after_its_removal_but_not_after_a_rename,
+                an_open_file_is_only_at_the_path_that_names_it,
                 directories_are_created_listed_and_removed,
                 a_rename_replaces_the_target,
                 abandoned_renames_and_unlinks_still_complete,

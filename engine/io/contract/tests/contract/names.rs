@@ -5,18 +5,19 @@ use flumen_io::{Access, File, IoBackend, Machine, PathKind};
 use std::io::ErrorKind;
 use std::time::Duration;
 
-pub(crate) fn an_open_file_is_unlinked_after_its_removal_but_not_after_a_rename<M: Machine>(
-    fixture: Fixture<M>,
-) {
+pub(crate) fn an_open_file_is_only_at_the_path_that_names_it<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
-        let file = backend.open(&dir.join("a"), Access::WRITE).await.unwrap();
+        let (old, new) = (dir.join("a/file"), dir.join("b/file"));
+        backend.create_dir_all(&dir.join("a")).await.unwrap();
+        let file = backend.open(&old, Access::WRITE).await.unwrap();
+        let places = || [&old, &new].map(|path| file.is_at(path).unwrap());
+        assert_eq!(places(), [true, false]);
         backend.rename(&dir.join("a"), &dir.join("b")).await.unwrap();
-        assert!(!file.is_unlinked().unwrap());
-        let reopen = async || backend.open(&dir.join("b"), Access::WRITE).await.unwrap().identity().unwrap();
-        assert_eq!(reopen().await, file.identity().unwrap());
-        backend.remove_file(&dir.join("b")).await.unwrap();
-        assert_ne!(reopen().await, file.identity().unwrap());
-        assert!(file.is_unlinked().unwrap());
+        assert_eq!(places(), [false, true]);
+        backend.remove_file(&new).await.unwrap();
+        assert_eq!(places(), [false, false]);
+        backend.open(&new, Access::WRITE).await.unwrap();
+        assert_eq!(places(), [false, false]);
     });
 }
 

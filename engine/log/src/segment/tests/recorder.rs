@@ -104,12 +104,8 @@ impl File for RecordedFile {
         self.inner.size()
     }
 
-    fn is_unlinked(&self) -> io::Result<bool> {
-        self.inner.is_unlinked()
-    }
-
-    fn identity(&self) -> io::Result<(u64, u64)> {
-        self.inner.identity()
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        self.inner.is_at(path)
     }
 }
 

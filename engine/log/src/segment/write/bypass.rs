@@ -114,18 +114,23 @@ impl<B: IoBackend> BypassWriter<'_, B> {
     }
 
     /// Performs a bypass write durably. Returns its buffer, from the start of the first batch to the end of
-    /// the last.
+    /// the last. `None` if the disk is full or the file is not in place: the batches must then not be
+    /// referenced, and the segment flusher will write them later.
     ///
     /// # Errors
-    /// [`Code::DiskFull`]: the batches must not be referenced, and the segment flusher will write them later.
-    /// Any other error is a device failure.
-    pub(crate) async fn write_bypass(self, backend: &B, mut bypass_write: BypassWrite<B>) -> Result<Bytes> {
+    /// A device failure.
+    pub(crate) async fn write_bypass(
+        self,
+        backend: &B,
+        mut bypass_write: BypassWrite<B>,
+    ) -> Result<Option<Bytes>> {
         let mut buf = backend.buf_unzeroed(bypass_write.bytes() + BLOCK_BYTES);
         buf.truncate(bypass_write.bytes());
         bypass_write.stream.fill(buf.bytes_mut());
         let file = &bypass_write.file;
         let position = bypass_write.blocks.start;
-        let path = || self.segments.path(bypass_write.locations[0].1.segment, FileKind::Log);
+        let segment = bypass_write.locations[0].1.segment;
+        let path = self.segments.path(segment, FileKind::Log);
         let (written, buf) = match bypass_write.slice_bytes {
             None => file.write_at(buf, position, Durability::Durable).await,
             Some(bytes) => (
@@ -140,23 +145,35 @@ impl<B: IoBackend> BypassWriter<'_, B> {
                 buf,
             ),
         };
-        let mut written = written.map_err(|error| write_failed(&path(), "write to", &error));
+        let mut written = written.map_err(|error| write_failed(&path, "write to", &error));
         if written.is_ok() && bypass_write.slice_bytes.is_some() {
-            written = file.sync_data().await.map_err(|error| sync_failed(&path(), &error));
+            written = file.sync_data().await.map_err(|error| sync_failed(&path, &error));
         }
+        let is_stored = match written {
+            Ok(()) if matches!(file.is_at(&path), Ok(false)) => {
+                let files = &self.segments.spec.open_files;
+                files.close(self.segments.owner, self.segments.id(segment), FileKind::Durable);
+                files.needs_file_check.set(true);
+                Ok(false)
+            }
+            Err(error) if error.code == Code::DiskFull => Ok(false),
+            written => written.map(|()| true),
+        };
         let inner = &mut *self.segments.inner_mut();
-        if let Err(error) = &written {
+        if !matches!(is_stored, Ok(true)) {
             bypass_write.locations.iter().for_each(|(_, location)| inner.bypass.withdraw(*location));
-            inner.writer.failed |= error.code != Code::DiskFull;
+            inner.writer.failed |= is_stored.is_err();
         }
         inner.bypass.writing -= 1;
         self.segments.bypass_done.notify_all();
-        written?;
+        if !is_stored? {
+            return Ok(None);
+        }
         let BypassWrite { locations, mut stream, .. } = bypass_write;
         let (first, last) = (locations[0].1, locations[locations.len() - 1].1);
         let tail = &mut [0; BLOCK_BYTES][..(last.end() % BLOCK) as usize];
         stream.fill(tail);
-        Ok(buf.freeze(tail).slice((first.position % BLOCK) as usize..))
+        Ok(Some(buf.freeze(tail).slice((first.position % BLOCK) as usize..)))
     }
 
     async fn write_slices(

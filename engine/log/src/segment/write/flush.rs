@@ -83,8 +83,12 @@ impl<B: IoBackend> Writer<'_, B> {
                 None => break,
                 Some(Plan::Seal(active)) => self.seal(backend, active, &mut done).await?,
                 Some(Plan::Append(step)) => {
-                    left = left.saturating_sub(step.bytes);
-                    ahead = self.append(backend, *step, roll, left, &mut done).await?;
+                    let (rest, sealed) = (left.saturating_sub(step.bytes), done.sealed);
+                    ahead = self.append(backend, *step, roll, rest, &mut done).await?;
+                    // A step that has sealed a broken segment leaves its batches for the next one.
+                    if done.sealed == sealed {
+                        left = rest;
+                    }
                 }
             }
         }
@@ -168,12 +172,16 @@ impl<B: IoBackend> Writer<'_, B> {
         done: &mut FlushStats,
     ) -> Result<Option<Plan<B::Buf>>> {
         let Step { mut next, batches, bytes, position, blocks } = step;
+        let base_offset = next.base_offset;
         if next.flushed_bytes == position {
-            // The batches do not complete a block, so they stay in the tail, in memory.
+            // The batches do not complete a block, so they stay in the tail, in memory. They are still
+            // unreadable without the blocks before them.
+            if position > 0 && !self.is_in_place(backend, base_offset).await {
+                return self.leave_displaced(backend, base_offset, done).await.map(|()| None);
+            }
             self.publish(next, batches);
             return Ok(None);
         }
-        let base_offset = next.base_offset;
         self.segments.inner_mut().writer.may_have_next_files = true;
         let file = match self.open_active(backend, base_offset, position).await? {
             OpenOutcome::Open(file) => file,
@@ -203,6 +211,9 @@ impl<B: IoBackend> Writer<'_, B> {
             if is_enough { self.step(backend, next.clone(), batches, roll) } else { None }
         };
         let (written, ahead) = join2(write, ahead).await;
+        if written.is_ok() && !self.is_in_place(backend, base_offset).await {
+            return self.leave_displaced(backend, base_offset, done).await.map(|()| None);
+        }
         written?;
         self.publish(next, batches);
         Ok(ahead.map(Plan::Append))
@@ -274,7 +285,12 @@ impl<B: IoBackend> Writer<'_, B> {
 
     /// Seals an active segment whose file does not match the checkpoint, so that new records are unaffected.
     /// Reads of its corrupt part fail, and `flumen check` reports it.
-    async fn seal_corrupt_active(self, backend: &B, what: &str, done: &mut FlushStats) -> Result<()> {
+    pub(super) async fn seal_corrupt_active(
+        self,
+        backend: &B,
+        what: &str,
+        done: &mut FlushStats,
+    ) -> Result<()> {
         let active =
             self.segments.inner().active.clone().expect("only a segment with blocks on disk can be corrupt");
         partition_event!(
@@ -283,7 +299,9 @@ impl<B: IoBackend> Writer<'_, B> {
             what,
             "the active segment is corrupt; new records go to a new segment"
         );
-        self.seal(backend, active, done).await
+        self.seal(backend, active, done).await?;
+        self.segments.spec.open_files.needs_file_check.set(true);
+        Ok(())
     }
 
     /// Seals the active segment before it is full. The caller holds the write lock.
@@ -308,27 +326,31 @@ impl<B: IoBackend> Writer<'_, B> {
         );
         let seal = ActiveSegment::clone(&active).seal(self.segments.spec.seed);
         let file = match self.open_active(backend, base_offset, active.flushed_bytes).await? {
-            OpenOutcome::Open(file) => file,
+            OpenOutcome::Open(file) => Some(file),
+            // A short file is open now. A missing one is not created, since it would pass the file check.
             OpenOutcome::Broken(_) => {
                 self.segments.inner_mut().writer.allocated = Some(active.flushed_bytes);
-                self.create(backend, base_offset, FileKind::Log).await?
+                let segment = self.segments.id(base_offset);
+                self.segments.spec.open_files.get(self.segments.owner, segment, FileKind::Log)
             }
         };
-        if seal.block.is_some() {
-            self.allocate(backend, &file, base_offset, seal.segment.file_bytes(), 0).await?;
+        if let Some(file) = file.as_ref().filter(|_| seal.block.is_some()) {
+            self.allocate(backend, file, base_offset, seal.segment.file_bytes(), 0).await?;
         }
         done.bytes += seal.index.blocks.len() as u64;
         self.finish_index(backend, base_offset, seal.index).await?;
-        if let Some(block) = seal.block {
-            let mut buf = backend.buf_unzeroed(block.len());
-            buf.bytes_mut().copy_from_slice(&block);
-            self.write(&file, buf, seal.position, base_offset, FileKind::Log).await?;
-            done.bytes += block.len() as u64;
+        if let Some(file) = &file {
+            if let Some(block) = seal.block {
+                let mut buf = backend.buf_unzeroed(block.len());
+                buf.bytes_mut().copy_from_slice(&block);
+                self.write(file, buf, seal.position, base_offset, FileKind::Log).await?;
+                done.bytes += block.len() as u64;
+            }
+            // Recovery reads the blocks that the journal references, even those after the last batch.
+            let kept = self.segments.inner().bypass.kept_bytes(base_offset).unwrap_or(0);
+            self.truncate(backend, file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept))
+                .await?;
         }
-        // Recovery reads the blocks that the journal references, even those after the last batch.
-        let kept = self.segments.inner().bypass.kept_bytes(base_offset).unwrap_or(0);
-        self.truncate(backend, &file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept))
-            .await?;
         done.sealed += 1;
         let inner = &mut *self.segments.inner_mut();
         inner.sealed.push(seal.segment);

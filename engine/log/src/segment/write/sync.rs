@@ -73,12 +73,10 @@ impl<B: IoBackend> Writer<'_, B> {
                 Some(file) => file,
                 None => {
                     let open = || backend.open(&path, FileKind::WRITE_EXISTING);
-                    self.segments
-                        .spec
-                        .open_files
-                        .with_descriptor(backend, open)
-                        .await
-                        .map_err(|error| sync_failed(&path, &error))?
+                    match self.segments.spec.open_files.with_descriptor(backend, open).await {
+                        Err(error) if self.is_gone(&error) => continue,
+                        opened => opened.map_err(|error| sync_failed(&path, &error))?,
+                    }
                 }
             };
             let _busy = self.segments.spec.open_files.filesystem_work.enter(backend);
@@ -86,10 +84,21 @@ impl<B: IoBackend> Writer<'_, B> {
         }
         let files = &self.segments.spec.open_files;
         for (dir, created) in dirs {
-            if !files.dir_syncs.covers(dir, *created) {
-                files.sync_dir(backend, dir).await.map_err(|error| sync_failed(dir, &error))?;
+            if !files.dir_syncs.covers(dir, *created)
+                && let Err(error) = files.sync_dir(backend, dir).await
+                && !self.is_gone(&error)
+            {
+                return Err(sync_failed(dir, &error));
             }
         }
         Ok(())
+    }
+
+    /// Whether a file or directory was deleted or moved after its write. The file check reports its records,
+    /// and stopping the node would not bring them back.
+    fn is_gone(self, error: &io::Error) -> bool {
+        let is_gone = error.kind() == io::ErrorKind::NotFound;
+        self.segments.spec.open_files.needs_file_check.update(|needs| needs || is_gone);
+        is_gone
     }
 }
