@@ -3,12 +3,14 @@
 //! corrupt copy is restored from the other. A directory with a newer format is rejected.
 
 mod features;
+mod keeper;
 mod member;
 mod shard_layout;
 
 pub use flumen_model::node::features::{
     FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature,
 };
+pub use keeper::SuperblockKeeper;
 pub use member::{FIRST_MEMBERS_MAX, Member};
 pub use shard_layout::ShardLayout;
 

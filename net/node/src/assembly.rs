@@ -153,6 +153,7 @@ async fn serve<B: IoBackend>(
     let core_shards =
         Rc::new(CoreShards::open(backend, context, &superblock, router, channels, membership.peers()).await?);
     let first_shard = core_shards.first_shard().clone();
+    let last_superblock_check = watch_superblock(backend, &context.config.data, &first_shard).await?;
     let retention = RetentionTask::load(context, &first_shard, router, channels, directory.is_new).await;
     let proposals = first_shard.require_controller()?.proposals().clone();
     drop(backend.spawn(forward_proposals(backend.clone(), router.clone(), proposals)));
@@ -178,7 +179,6 @@ async fn serve<B: IoBackend>(
         acceptor.only_for_recovery(startup).await?;
     }
     drop(backend.spawn(retention.run()));
-    drop(backend.spawn(watch_superblock(context.config.data.clone(), Rc::downgrade(&first_shard))));
     drop(backend.spawn(run_queue_trimmer(
         backend.clone(),
         router.clone(),
@@ -214,6 +214,7 @@ async fn serve<B: IoBackend>(
     core_shards.close().await;
     channels.wait_for_others_to_close().await;
     last_count.await;
+    last_superblock_check.await;
     drop(directory.locks);
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 use super::{COPIES, Superblock};
 use crate::shard_log::ShardLog;
-use flumen_io::IoBackend;
+use flumen_io::{IoBackend, Lock};
 use flumen_model::node::features::Feature;
 use flumen_model::{Code, Error, Result};
 use flumen_replication::TermIds;
@@ -13,6 +13,17 @@ use std::time::Duration;
 
 /// The retry interval while another core holds the superblock lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Waits until no other core writes the superblock.
+pub(super) async fn lock_for_update<B: IoBackend>(backend: &B, dir: &Path) -> Result<Lock> {
+    let path = dir.join(COPIES[0]);
+    loop {
+        match backend.lock(&path).await {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => backend.sleep(LOCK_RETRY_INTERVAL).await,
+            locked => return locked.map_err(|error| super::failed(&path, "lock", &error)),
+        }
+    }
+}
 
 impl Superblock {
     /// Enables a feature in a running node's data directory. Both copies are durable when this returns, so an
@@ -59,15 +70,7 @@ impl Superblock {
         dir: &Path,
         change: impl Fn(&mut Superblock) -> Result<()>,
     ) -> Result<bool> {
-        let path = dir.join(COPIES[0]);
-        let _lock = loop {
-            match backend.lock(&path).await {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    backend.sleep(LOCK_RETRY_INTERVAL).await
-                }
-                locked => break locked.map_err(|error| super::failed(&path, "lock", &error))?,
-            }
-        };
+        let _lock = lock_for_update(backend, dir).await?;
         let Some((mut block, _)) = Superblock::read(backend, dir).await? else {
             return Err(Error::new(Code::Corrupt, format!("the superblock of {} is missing", dir.display())));
         };

@@ -1,6 +1,8 @@
 //! A copy counts only if it is there, and a corrupt sole replica has a way out of a reassignment. So has a
 //! full disk.
 
+mod while_running;
+
 use super::nodes::{Nodes, ms};
 use super::{each, each_unstarted};
 use flumen_io::IoBackend;
@@ -147,7 +149,7 @@ fn a_running_node_notices_a_deleted_file() {
         nodes.wait_ready().await;
         nodes.backend.sleep(ms(1_000)).await;
         nodes.machine(2).world().erase(&file).unwrap();
-        nodes.backend.sleep(ms(600_000)).await;
+        nodes.backend.sleep(ms(7_000)).await;
         assert_eq!(nodes.corrupt_replicas_on(2).await, 1);
     });
 }
