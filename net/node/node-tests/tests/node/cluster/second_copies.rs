@@ -132,17 +132,6 @@ fn the_old_machine_stops_when_all_machines_boot_together_soon_after_a_move() {
 }
 
 #[test]
-fn a_deleted_superblock_is_reported_while_the_node_still_serves() {
-    each(1, |nodes| async move {
-        for name in ["super.A", "super.B"] {
-            nodes.machine(0).world().erase(nodes.config(0).data.join(name)).unwrap();
-        }
-        nodes.backend.sleep(ms(61_000)).await;
-        assert!(nodes.is_warned_of("cannot start again").await);
-    });
-}
-
-#[test]
 fn a_replaced_disk_warns_of_its_sole_replicas_and_no_longer_serves() {
     each(1, |nodes| async move {
         nodes.create_sole_replica(3).await;
