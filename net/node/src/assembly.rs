@@ -154,7 +154,7 @@ async fn serve<B: IoBackend>(
         Rc::new(CoreShards::open(backend, context, &superblock, router, channels, membership.peers()).await?);
     let first_shard = core_shards.first_shard().clone();
     let last_superblock_check = watch_superblock(backend, &context.config.data, &first_shard).await?;
-    let retention = RetentionTask::load(context, &first_shard, router, channels, directory.is_new).await;
+    let mut retention = RetentionTask::load(context, &first_shard, router, channels, directory.is_new).await;
     let proposals = first_shard.require_controller()?.proposals().clone();
     drop(backend.spawn(forward_proposals(backend.clone(), router.clone(), proposals)));
     first_shard.require_controller()?.connect(inboxes(backend, &superblock, &core_shards, router, channels));
@@ -178,6 +178,8 @@ async fn serve<B: IoBackend>(
         warn_of_missing_majority();
         acceptor.only_for_recovery(startup).await?;
     }
+    // Before the node is ready, so that the hold covers no new records.
+    retention.hold_restored_records().await;
     drop(backend.spawn(retention.run()));
     drop(backend.spawn(run_queue_trimmer(
         backend.clone(),
