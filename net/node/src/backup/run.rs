@@ -112,6 +112,10 @@ impl<'a, B: IoBackend> Run<'a, B> {
         for shard in shards {
             shard.apply_metadata(&view).await;
         }
+        // A staged journal has only what this run writes to it.
+        for partition in view.topics().filter(|topic| kept.contains_key(&topic.id)).flat_map(|topic| &topic.partitions) {
+            shards[usize::from(partition.shard().0)].checkpoint_partial(partition.raft_group).await?;
+        }
         let mut missing = Vec::new();
         let mut ends = BTreeMap::new();
         for (raft_group, snapshot) in self.plan(&view, partitions) {
