@@ -199,7 +199,8 @@ fn deleted_superblocks_are_restored_within_seconds_and_at_a_stop() {
 #[test]
 fn a_node_warns_if_the_records_of_its_drives_were_deleted_too() {
     each_unstarted(1, |nodes| async move {
-        nodes.start_with(0, |config| (config.cluster, config.data) = (None, paths("/data /more")));
+        nodes.start_with(0, |config| config.data = paths("/data /more"));
+        (1..3).for_each(|node| nodes.start(node));
         nodes.wait_ready().await;
         nodes.erase_top_files(0);
         nodes.backend.sleep(ms(1_500)).await;
