@@ -14,7 +14,7 @@ readonly cache="${XDG_CACHE_HOME:-$HOME/.cache}/flumen"
 readonly programs="$target/debug"
 
 # The releases whose programs, directories and APIs must keep working, oldest first.
-readonly RELEASES=(97bf063 dd1e0c7 c9a7c4ec f290d2de)
+readonly RELEASES=(97bf063 dd1e0c7 c9a7c4ec f290d2de e4889052)
 
 mkdir -p "$target"
 skips="$(mktemp "$target/skips-XXXXXX")"
