@@ -327,6 +327,17 @@ fn a_redrive_moves_jobs_whose_invalid_due_times_are_older_than_the_setting() {
 }
 
 #[test]
+fn a_redrive_succeeds_although_the_queue_rejects_the_time_of_its_machine() {
+    let (_directory, node) = node();
+    // A timestamp is in the past once it reaches the node.
+    node.ok(&["topic", "create", "jobs", "--queue", "--set", "message.timestamp.before.max.ms=0"]);
+    node.ok(&["topic", "create", "dlq.jobs"]);
+    node.produce(&["dlq.jobs"], "job\n");
+    assert_output(&node.run(&["queue", "redrive", "jobs"]), 0, "1 dead letter");
+    assert_eq!(node.ok(&["queue", "consume", "jobs", "--count", "1"]), "job\n");
+}
+
+#[test]
 fn a_worker_that_reaches_only_one_node_runs_each_job_once() {
     let cluster = Cluster::start(&[&format!("native_advertised={}", free_address())]);
     let node = cluster.node(1);

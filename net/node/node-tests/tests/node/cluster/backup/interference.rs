@@ -31,6 +31,7 @@ struct Source {
     before: Interference,
     snapshots: u64,
     chunks: u64,
+    prunes: bool,
 }
 
 #[async_trait(?Send)]
@@ -56,6 +57,10 @@ impl BackupSource for Source {
         Ok(reply.low_disks.into_iter().map(|(free, total)| Space { free, total }).collect())
     }
 
+    fn prunes_deleted_topics(&self) -> bool {
+        self.prunes
+    }
+
     fn expect_records(&mut self, _: u64) {}
 }
 
@@ -63,8 +68,13 @@ type Interference =
     Box<dyn for<'a> Fn(&'a Nodes, Step) -> std::pin::Pin<Box<dyn Future<Output = Result<()>> + 'a>>>;
 
 /// Runs a backup; `None` if its machine loses power first, after this many disk changes.
-async fn run_until(nodes: &Rc<Nodes>, changes: u64, before: Interference) -> Option<Result<BackupOutcome>> {
-    let mut source = Source { cluster: Cluster(nodes.clone()), before, snapshots: 0, chunks: 0 };
+async fn run_until(
+    nodes: &Rc<Nodes>,
+    changes: u64,
+    prunes: bool,
+    before: Interference,
+) -> Option<Result<BackupOutcome>> {
+    let mut source = Source { cluster: Cluster(nodes.clone()), before, snapshots: 0, chunks: 0, prunes };
     let machine = nodes.machine(SPARE).clone();
     let config = nodes.config(SPARE);
     let outcome = Rc::new(Cell::new(None));
@@ -87,6 +97,7 @@ async fn run(
     run_until(
         nodes,
         u64::MAX,
+        false,
         Box::new(move |nodes, step| Box::pin(async move { before(nodes, step).await })),
     )
     .await
@@ -141,17 +152,27 @@ fn has_segments(nodes: &Nodes, node: usize) -> bool {
 
 #[test]
 fn a_power_loss_at_any_write_leaves_the_previous_run_or_the_new_one() {
-    each(1, |nodes| async move {
+    lose_power_at_each_write(false);
+}
+
+#[test]
+fn a_power_loss_while_a_run_prunes_leaves_the_previous_run_or_the_new_one() {
+    lose_power_at_each_write(true);
+}
+
+fn lose_power_at_each_write(prunes: bool) {
+    each(1, move |nodes| async move {
         nodes.create_filled("deleted", -1, 2).await;
         let previous = prepare(&nodes).await;
         process(&nodes, 0..JOBS - 2).await;
         nodes.call_with_retry(&DeleteTopicRequest { name: "deleted".into() }).await.unwrap();
         let spare = nodes.machine(SPARE);
-        let new = [(0, JOBS - 2), (JOBS - 2, JOBS)];
+        let new = &[(0, 2), (0, JOBS - 2), (JOBS - 2, JOBS)][usize::from(prunes)..];
+        let run = |changes| run_until(&nodes, changes, prunes, Box::new(|_, _| Box::pin(async { Ok(()) })));
         let disk = spare.world().copy();
         for changes in 1.. {
             spare.world().copy_disk_from(&disk);
-            let outcome = run_until(&nodes, changes, Box::new(|_, _| Box::pin(async { Ok(()) }))).await;
+            let outcome = run(changes).await;
             spare.cut_power();
             let found = contents(&nodes).await;
             assert!(found == new || (found == previous && outcome.is_none()), "change {changes}: {found:?}");
@@ -166,7 +187,7 @@ fn a_power_loss_at_any_write_leaves_the_previous_run_or_the_new_one() {
                 spare.start(|_| vec![restore]).ended().await;
                 assert_eq!(contents(&nodes).await, found, "change {changes}");
             } else if changes % 3 == 0 {
-                run(&nodes, async |_, _| Ok(())).await.unwrap();
+                run(u64::MAX).await.unwrap().unwrap();
                 assert_eq!(contents(&nodes).await, new, "change {changes}");
             }
         }
