@@ -25,6 +25,7 @@ fn a_token_logs_in_as_the_user_in_the_configured_claim() {
         &format!("oauth_issuer={}", TestIssuer::ISSUER),
         &format!("oauth_audience={}", TestIssuer::AUDIENCE),
         "oauth_principal_claim=azp",
+        "oauth_super_users=admin",
     ]);
     let with_token = |token: &str| {
         std::fs::write(secured.files.dir().join("token"), format!("{token}\n")).unwrap();
