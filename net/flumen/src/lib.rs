@@ -106,10 +106,15 @@ fn import_config(file: &Path, json: bool) -> Exit {
 
 /// `flumen start`
 fn start_node(args: &StartArgs) -> Exit {
-    let loaded = LoadedConfig::read(args.config.config.as_deref(), &args.config.overrides()).and_then(|loaded| {
-        logging::start(&loaded.config.log_level, loaded.config.log_format, loaded.config.security.is_some())?;
-        Ok(loaded)
-    });
+    let loaded =
+        LoadedConfig::read(args.config.config.as_deref(), &args.config.overrides()).and_then(|loaded| {
+            logging::start(
+                &loaded.config.log_level,
+                loaded.config.log_format,
+                loaded.config.security.is_some(),
+            )?;
+            Ok(loaded)
+        });
     match loaded {
         Ok(loaded) => {
             if !flumen_cli::IS_OPTIMIZED {

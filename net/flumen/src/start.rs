@@ -107,7 +107,11 @@ pub(crate) fn launch(config: &Config, security: Option<SecurityConfig>) -> Resul
 }
 
 /// Starts the only node of this process, and keeps all other threads off its cores.
-fn launch_alone(config: &Config, security: Option<SecurityConfig>, accepts_loss: bool) -> Result<RunningNode> {
+fn launch_alone(
+    config: &Config,
+    security: Option<SecurityConfig>,
+    accepts_loss: bool,
+) -> Result<RunningNode> {
     let mut config = config.clone();
     config.require_existing |= preflight::started_marker().is_some();
     let sized = sizing::for_this_machine(&config, machine::read_superblock)?;
@@ -120,7 +124,11 @@ fn launch_alone(config: &Config, security: Option<SecurityConfig>, accepts_loss:
     launch_sized(sized, security, accepts_loss)
 }
 
-fn launch_sized(sized: SizedNode, security: Option<SecurityConfig>, accepts_loss: bool) -> Result<RunningNode> {
+fn launch_sized(
+    sized: SizedNode,
+    security: Option<SecurityConfig>,
+    accepts_loss: bool,
+) -> Result<RunningNode> {
     let SizedNode { config, cpus, placement, .. } = sized;
     let config = &config;
     // An unavailable backend is a matter of permissions; a newer version of the program would not help.
@@ -372,7 +380,8 @@ fn run(config: &Config, args: &StartArgs) -> Result<Exit> {
         .http
         .map(|address| HttpServer::open(address, config, security.clone(), flumen_cli::COMMIT))
         .transpose()?;
-    let running = launch_alone(config, security.as_ref().map(|security| security.config.clone()), args.accept_loss)?;
+    let running =
+        launch_alone(config, security.as_ref().map(|security| security.config.clone()), args.accept_loss)?;
     let on_native = |native| {
         security.iter().for_each(|security| security.write_files(&config.data, reachable_locally(native)))
     };

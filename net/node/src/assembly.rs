@@ -181,12 +181,9 @@ async fn serve<B: IoBackend>(
     // Before the node is ready, so that the hold covers no new records.
     retention.hold_restored_records().await;
     drop(backend.spawn(retention.run()));
-    drop(backend.spawn(run_queue_trimmer(
-        backend.clone(),
-        router.clone(),
-        first_shard.clone(),
-        context.handle.clone(),
-    )));
+    let trimmer =
+        run_queue_trimmer(backend.clone(), router.clone(), first_shard.clone(), context.handle.clone());
+    drop(backend.spawn(trimmer));
     let listeners =
         open_kafka_listeners(backend, context, &superblock, &first_shard, channels, &acceptor.addresses)
             .await?;

@@ -139,7 +139,14 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
                 && consumer.print(record)?
             {}
             let is_at_end = args.to_end && consumer.is_at_end();
+            let is_cut = args.to_end && consumer.is_stopped();
             consumer.close()?;
+            if is_cut {
+                return Err(Error::new(
+                    Code::NotReady,
+                    "stopped by a signal: the output may lack later records",
+                ));
+            }
             // The readable records were printed, but the exit code must show that they are not all.
             corruption.or(hidden).filter(|_| is_at_end).map_or(Ok(Exit::Ok), Err)
         }

@@ -66,6 +66,17 @@ fn with_a_full_pipe_exactly_the_written_records_are_committed_and_a_signal_trunc
 }
 
 #[test]
+fn a_signal_before_the_end_fails_the_command() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t"], &lines(0, 30_000));
+    let mut reading = spawn(&node, &["consume", "t", "-o", "start", "-e"]);
+    reading.0.stdout.as_mut().unwrap().read_exact(&mut [0; 10]).unwrap();
+    assert!(terminate(&mut reading).contains("stopped by a signal"));
+    assert_eq!(reading.0.wait().unwrap().code(), Some(75));
+}
+
+#[test]
 fn a_record_that_could_not_be_written_is_not_committed() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);

@@ -113,7 +113,9 @@ impl<'a, B: IoBackend> Run<'a, B> {
             shard.apply_metadata(&view).await;
         }
         // A staged journal has only what this run writes to it.
-        for partition in view.topics().filter(|topic| kept.contains_key(&topic.id)).flat_map(|topic| &topic.partitions) {
+        for partition in
+            view.topics().filter(|topic| kept.contains_key(&topic.id)).flat_map(|topic| &topic.partitions)
+        {
             shards[usize::from(partition.shard().0)].checkpoint_partial(partition.raft_group).await?;
         }
         let mut missing = Vec::new();
@@ -227,7 +229,11 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
     FEATURES
         .into_iter()
         .chain(names_validation.then_some(Feature::CompressionValidation))
-        .chain(view.topics().any(|topic| topic.settings.names_kafka_44_setting()).then_some(Feature::Kafka44Settings))
+        .chain(
+            view.topics()
+                .any(|topic| topic.settings.names_kafka_44_setting())
+                .then_some(Feature::Kafka44Settings),
+        )
         .chain(view.topics().any(|topic| topic.settings.is_compacted()).then_some(Feature::Compaction))
         .chain(
             view.topics()

@@ -421,7 +421,12 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         values: SWITCH,
         default_value: DefaultValue::Fixed(0),
     },
-    ignored(54, "max.decompressed.message.bytes", Values::Number { min: 1, max: i32::MAX as i64 }, i32::MAX as i64 - 8),
+    ignored(
+        54,
+        "max.decompressed.message.bytes",
+        Values::Number { min: 1, max: i32::MAX as i64 },
+        i32::MAX as i64 - 8,
+    ),
     ignored(55, "remote.copy.lag.ms", ANY, 0),
     ignored(56, "remote.copy.lag.bytes", ANY, -1),
     ignored(57, "errors.deadletterqueue.group.enable", SWITCH, 0),
@@ -433,8 +438,11 @@ impl Setting {
         match self.values {
             Values::Number { min, max } => {
                 let number = text.trim().parse().ok().filter(|number| (min..=max).contains(number));
-                let units = self.units_hint().filter(|_| text.trim().parse::<i128>().is_err()).unwrap_or_default();
-                number.ok_or_else(|| self.invalid_value(text, format!("a whole number from {min} to {max}{units}")))
+                let units =
+                    self.units_hint().filter(|_| text.trim().parse::<i128>().is_err()).unwrap_or_default();
+                number.ok_or_else(|| {
+                    self.invalid_value(text, format!("a whole number from {min} to {max}{units}"))
+                })
             }
             Values::Policies if items(text).next().is_none() => Err(invalid_setting(
                 "cleanup.policy cannot be empty; set retention.ms=-1 to keep records forever",

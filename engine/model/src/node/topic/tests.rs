@@ -267,14 +267,20 @@ fn the_settings_of_kafka_4_4_are_stored_and_need_their_feature() {
         ("errors.deadletterqueue.group.enable", "true"),
     ] {
         let (stored, _) = TopicSettings::decode(&encoded(&settings(&[pair]))).unwrap();
-        assert!(stored.names_kafka_44_setting() && stored.pairs().eq([(pair.0, pair.1.to_owned())]), "{pair:?}");
+        assert!(
+            stored.names_kafka_44_setting() && stored.pairs().eq([(pair.0, pair.1.to_owned())]),
+            "{pair:?}"
+        );
     }
 }
 
 #[test]
 fn a_misspelled_unit_is_refused_with_examples() {
     let refusal = |key, value| TopicSettings::default().set(key, value).unwrap_err().message;
-    assert!(refusal("retention.ms", "30D").contains("7d") && refusal("retention.bytes", "1,5GB").contains("1.5GiB"));
+    assert!(
+        refusal("retention.ms", "30D").contains("7d")
+            && refusal("retention.bytes", "1,5GB").contains("1.5GiB")
+    );
     assert!(!refusal("retention.ms", "-7").contains("7d"), "a number is only out of range");
 }
 

@@ -94,7 +94,11 @@ fn the_benchmark_logs_in_at_a_running_node_and_writes_to_no_existing_topic() {
     assert!(report.contains("singles") && report.contains("batches"), "{report}");
     assert!(!secured.node.run_as(None, &bench).status.success());
     let again = secured.node.run(&bench);
-    assert!(!again.status.success() && output_text(&again).contains("flumen topic delete bench-"), "{}", output_text(&again));
+    assert!(
+        !again.status.success() && output_text(&again).contains("flumen topic delete bench-"),
+        "{}",
+        output_text(&again)
+    );
 }
 
 #[test]

@@ -20,7 +20,9 @@ pub(super) fn name_of(topic_setting: &str) -> Option<String> {
         "durability" | "errors.deadletterqueue.group.enable" => return None,
         key if key.starts_with("remote.") || key.ends_with("throttled.replicas") => return None,
         key if key.starts_with("compression.") => key.to_owned(),
-        key @ ("max.decompressed.message.bytes" | "min.insync.replicas" | "unclean.leader.election.enable") => key.to_owned(),
+        key @ ("max.decompressed.message.bytes"
+        | "min.insync.replicas"
+        | "unclean.leader.election.enable") => key.to_owned(),
         "max.message.bytes" => "message.max.bytes".to_owned(),
         "segment.ms" => "log.roll.ms".to_owned(),
         "segment.jitter.ms" => "log.roll.jitter.ms".to_owned(),
