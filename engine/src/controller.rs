@@ -264,10 +264,6 @@ impl<B: IoBackend> Controller<B> {
         if command.settings().is_some_and(TopicSettings::names_compression_validation) {
             self.enable_feature(Feature::CompressionValidation).await?;
         }
-        if command.settings().is_some_and(TopicSettings::names_kafka_44_setting) {
-            self.metadata.with(|metadata| metadata.validate(command))?;
-            self.enable_feature(Feature::Kafka44Settings).await?;
-        }
         if command.settings().is_some_and(TopicSettings::names_compact) {
             // The feature is irreversible, so a command that will be rejected must not enable it.
             self.metadata.with(|metadata| metadata.validate(command))?;

@@ -61,6 +61,8 @@ pub struct RetentionStatus {
     pub held_bytes: BTreeMap<HoldReason, u64>,
     /// Partitions with a record timestamp more than an hour in the future.
     pub future_timestamp_partitions: usize,
+    /// The topics from which retention deletes records as soon as the operator allows that for restored ones.
+    pub expired_restored_topics: BTreeSet<TopicId>,
 }
 
 #[derive(Default)]
@@ -334,6 +336,7 @@ impl<B: IoBackend> RetentionEnforcer<B> {
         }
         if bytes > 0 && self.has_restored_records(partition) {
             *pass.status.held_bytes.entry(HoldReason::Restored).or_default() += bytes;
+            pass.status.expired_restored_topics.insert(topic.id);
         }
         let horizon = cluster_time.unwrap_or(local).0.saturating_add(FUTURE_TIMESTAMP_MS);
         pass.status.future_timestamp_partitions +=

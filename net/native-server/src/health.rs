@@ -36,6 +36,7 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
         .filter(|one| one.is_serving() && shard.jobs().retention.has_restored_records(one))
         .count()
         .into();
+    status["expired_restored"] = topics(&view, |topic| retention.expired_restored_topics.contains(&topic.id));
     let faults = shard
         .jobs()
         .cleaner

@@ -118,8 +118,6 @@ features! {
     /// The random ids of leaders' terms in all Raft logs, by which replicas and backups compare their histories.
     /// A standalone directory has it from its creation, or from `flumen finalize`.
     TermIds = 1073741824, Cluster, "term ids";
-    /// The topic settings that Kafka 4.4 has added.
-    Kafka44Settings = 2147483648, Cluster, "the topic settings of Kafka 4.4";
 }
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without

@@ -15,7 +15,7 @@ pub use compaction::{
     CLEANUP_POLICY, COMPACTION_KEYS, CompactionSettings, includes_compact, includes_delete,
 };
 pub use effective::{Effective, Source};
-pub use keys::{SETTINGS, Setting, SettingType};
+pub use keys::{DISCARDED_SETTINGS, SETTINGS, Setting, SettingType};
 pub use tiering::{REMOTE_STORAGE_ENABLE, TIERING_KEYS};
 
 use crate::error::{Code, Error, Result};
@@ -217,11 +217,6 @@ impl TopicSettings {
         u64::try_from(self.value(Key::TimestampAfterMaxMs, None)).unwrap_or(u64::MAX)
     }
 
-    /// Whether a setting that Kafka 4.4 has added is set.
-    pub fn names_kafka_44_setting(&self) -> bool {
-        self.set[Key::MaxDecompressedBytes as usize..].iter().any(Option::is_some)
-    }
-
     /// Whether `message.timestamp.after.max.ms` is set.
     pub fn names_timestamp_after_ms_max(&self) -> bool {
         self.set[Key::TimestampAfterMaxMs as usize].is_some()
@@ -333,6 +328,9 @@ impl TopicSettings {
     /// Parses and sets one value. Fails with `InvalidSetting`, whose message gives the valid range, the most
     /// similar key, or the alternative to a Kafka value that Flumen does not support.
     pub fn set(&mut self, key: &str, value: &str) -> Result<()> {
+        if DISCARDED_SETTINGS.contains(&key) {
+            return Ok(());
+        }
         let (place, setting) = keys::find(key)?;
         if setting.is_text() {
             self.texts.insert(setting.number, setting.parse_list(value)?);

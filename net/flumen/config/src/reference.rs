@@ -101,9 +101,11 @@ fn topic_section() -> String {
     format!(
         "{}\n\
          For compatibility, these Kafka settings are accepted, stored and described, but have no effect: \
-         {}.\n",
+         {}.\n\
+         These are accepted and discarded: {}.\n",
         section("Topic settings", TOPIC, rows),
-        ignored.join(", ")
+        ignored.join(", "),
+        flumen_model::node::topic::DISCARDED_SETTINGS.map(|key| format!("`{key}`")).join(", ")
     )
 }
 

@@ -229,11 +229,6 @@ fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Fe
     FEATURES
         .into_iter()
         .chain(names_validation.then_some(Feature::CompressionValidation))
-        .chain(
-            view.topics()
-                .any(|topic| topic.settings.names_kafka_44_setting())
-                .then_some(Feature::Kafka44Settings),
-        )
         .chain(view.topics().any(|topic| topic.settings.is_compacted()).then_some(Feature::Compaction))
         .chain(
             view.topics()

@@ -50,12 +50,19 @@ pub(super) enum Key {
     LeaderRacks,
     QueueOrder,
     QueueSchedule,
-    /// The first of the settings of Kafka 4.4, which are the last rows.
-    MaxDecompressedBytes,
 }
 
 /// The number of rows. New settings are added at the end.
-pub(super) const SETTING_COUNT: usize = Key::MaxDecompressedBytes as usize + 4;
+pub(super) const SETTING_COUNT: usize = Key::QueueSchedule as usize + 1;
+
+/// The settings of Kafka 4.4 that are accepted and discarded. They would have no effect, and release 0.1.4 could not
+/// open a directory that stores them.
+pub const DISCARDED_SETTINGS: [&str; 4] = [
+    "errors.deadletterqueue.group.enable",
+    "max.decompressed.message.bytes",
+    "remote.copy.lag.bytes",
+    "remote.copy.lag.ms",
+];
 
 /// The Kafka type of a setting (`ConfigDef.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -421,15 +428,6 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         values: SWITCH,
         default_value: DefaultValue::Fixed(0),
     },
-    ignored(
-        54,
-        "max.decompressed.message.bytes",
-        Values::Number { min: 1, max: i32::MAX as i64 },
-        i32::MAX as i64 - 8,
-    ),
-    ignored(55, "remote.copy.lag.ms", ANY, 0),
-    ignored(56, "remote.copy.lag.bytes", ANY, -1),
-    ignored(57, "errors.deadletterqueue.group.enable", SWITCH, 0),
 ];
 
 impl Setting {

@@ -258,20 +258,14 @@ fn ignored_settings_are_stored_and_shown_as_set() {
 }
 
 #[test]
-fn the_settings_of_kafka_4_4_are_stored_and_need_their_feature() {
-    assert!(!settings(&[("queue.schedule.enable", "true")]).names_kafka_44_setting());
-    for pair in [
+fn the_settings_of_kafka_4_4_are_accepted_and_change_no_stored_byte() {
+    let new = settings(&[
         ("max.decompressed.message.bytes", "1000000"),
         ("remote.copy.lag.ms", "-1"),
         ("remote.copy.lag.bytes", "1024"),
         ("errors.deadletterqueue.group.enable", "true"),
-    ] {
-        let (stored, _) = TopicSettings::decode(&encoded(&settings(&[pair]))).unwrap();
-        assert!(
-            stored.names_kafka_44_setting() && stored.pairs().eq([(pair.0, pair.1.to_owned())]),
-            "{pair:?}"
-        );
-    }
+    ]);
+    assert_eq!(encoded(&new), encoded(&TopicSettings::default()));
 }
 
 #[test]

@@ -36,15 +36,8 @@ pub fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
     let mismatches =
         mismatches.into_iter().map(|mismatch| format!("{mismatch}: give all nodes the same value"));
     let held = held_bytes(shards());
-    let restored: u64 = shards().map(|shard| number(shard, "/partitions_restored")).sum();
-    let restored = (restored > 0).then(|| {
-        format!(
-            "retention and compaction are paused in {} with restored records, where retention would now delete \
-             {}; check each topic's retention, then run `flumen config set {KEEP_RESTORED_RECORDS}=false`",
-            counted(restored, "partition"),
-            bytes(held.get(HoldReason::Restored.name()).copied().unwrap_or(0))
-        )
-    });
+    let restored =
+        restored(&Vec::from_iter(shards()), held.get(HoldReason::Restored.name()).copied().unwrap_or(0));
     let held = HoldReason::ALL.into_iter().filter_map(|reason| {
         let held = held.get(reason.name()).copied().filter(|held| *held > 0)?;
         Some(format!("the deletion of {} is held back: {}", bytes(held), cause(reason)?))
@@ -110,6 +103,30 @@ fn clock_skew(shard: &Value) -> Option<String> {
         "the clock of node {} is {skew} {side} the cluster's median: synchronize it",
         shard["node_id"]
     ))
+}
+
+/// The pause after a restore, and what its end would delete. The nodes count that only some seconds after a start,
+/// so the warning never says that it is nothing.
+fn restored(shards: &[&Value], expired_bytes: u64) -> Option<String> {
+    let partitions: u64 = shards.iter().map(|shard| number(shard, "/partitions_restored")).sum();
+    let lists = shards.iter().flat_map(|shard| strings(&shard["expired_restored"]["topics"]));
+    let topics = Vec::from_iter(BTreeSet::from_iter(lists));
+    let counts = shards.iter().map(|shard| number(shard, "/expired_restored/count"));
+    let expired = match counts.fold(topics.len() as u64, u64::max) {
+        0 => String::new(),
+        count => format!(
+            ", where retention would now delete {} of {}",
+            bytes(expired_bytes),
+            names(&topics, count)
+        ),
+    };
+    (partitions > 0).then(|| {
+        format!(
+            "retention and compaction are paused in {} with restored records{expired}; check each topic's \
+             retention, then run `flumen config set {KEEP_RESTORED_RECORDS}=false`",
+            counted(partitions, "partition"),
+        )
+    })
 }
 
 /// `None` for a reason that has a warning of its own.

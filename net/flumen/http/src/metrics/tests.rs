@@ -99,6 +99,7 @@ fn shard(number: u16) -> ShardReport {
         retention: RetentionStatus {
             held_bytes: BTreeMap::from([(HoldReason::Clock, 15)]),
             future_timestamp_partitions: 16,
+            ..RetentionStatus::default()
         },
         stalls: StallCounts {
             stalls: [0, 0, 2, 0, 1, 0],

@@ -80,6 +80,7 @@ fn restored_records_outlast_their_retention_and_a_restart_until_the_operator_all
     }
     until("compaction is held", || restored.ok(&["topic", "describe", "table"]).contains(RELEASE));
     assert_eq!([values(&restored, "ledger"), values(&restored, "table")], ["old\n", "v\nv\nv\n"]);
+    until("the status names the expired topic", || restored.ok(&["status"]).contains("B of ledger; check"));
     restored.ok(&["config", "set", RELEASE]);
     await_expiry(&restored, "ledger");
     until("the table is compacted", || values(&restored, "table") == "v\n");

@@ -17,12 +17,10 @@ const MINUTE_MS: u64 = 60_000;
 /// Kafka's name for the broker default of a topic setting (`ServerTopicConfigSynonyms`), if it has one.
 pub(super) fn name_of(topic_setting: &str) -> Option<String> {
     Some(match topic_setting {
-        "durability" | "errors.deadletterqueue.group.enable" => return None,
+        "durability" => return None,
         key if key.starts_with("remote.") || key.ends_with("throttled.replicas") => return None,
         key if key.starts_with("compression.") => key.to_owned(),
-        key @ ("max.decompressed.message.bytes"
-        | "min.insync.replicas"
-        | "unclean.leader.election.enable") => key.to_owned(),
+        key @ ("min.insync.replicas" | "unclean.leader.election.enable") => key.to_owned(),
         "max.message.bytes" => "message.max.bytes".to_owned(),
         "segment.ms" => "log.roll.ms".to_owned(),
         "segment.jitter.ms" => "log.roll.jitter.ms".to_owned(),
