@@ -16,7 +16,7 @@ const ENDS_KEY: &str = "restored_ends";
 pub fn restore_hold(ends: &BTreeMap<RaftGroupId, Offset>) -> SettingsChange {
     let pairs = Vec::from_iter(ends.iter().map(|(raft_group, end)| format!("{}:{}", raft_group.0, end.0)));
     let values = [(KEEP_RESTORED_RECORDS, "true".to_owned()), (ENDS_KEY, pairs.join(","))];
-    let values = values.map(|(key, value)| (key.to_owned(), Some(value).filter(|_| !ends.is_empty())));
+    let values = values.map(|(key, value)| (key.to_owned(), (!ends.is_empty()).then_some(value)));
     SettingsChange { node: None, values: values.into() }
 }
 

@@ -20,7 +20,7 @@ use flumen_engine::metadata::MetadataView;
 use flumen_io::IoBackend;
 use flumen_model::security::SecurityMode;
 use flumen_model::{Code, Error, Result, UnixMillis};
-use run::Run;
+use run::{CUTS_MAX, REPEAT, Run};
 use std::collections::BTreeSet;
 
 /// The result of a backup run.
@@ -53,13 +53,18 @@ pub async fn back_up<B: IoBackend>(
     source: &mut dyn BackupSource,
 ) -> Result<BackupOutcome> {
     let (_lock, names) = claim_directory(backend, config).await.map_err(|error| in_use(config, error))?;
-    let view = cut::current_view(source).await?;
-    let of = view.identity().map(|identity| identity.cluster).unwrap_or_default();
-    let destination = Box::pin(Destination::open(backend, config, of)).await?;
-    let outcome = match destination.write(Box::pin(Run::new(&destination, source).copy(view))).await {
-        Ok(outcome) if outcome.is_committed => outcome,
-        failed => {
-            Box::pin(destination.discard()).await;
+    let mut attempts_left = CUTS_MAX;
+    let (destination, outcome) = loop {
+        attempts_left -= 1;
+        let view = cut::current_view(source).await?;
+        let of = view.identity().map(|identity| identity.cluster).unwrap_or_default();
+        let destination = Box::pin(Destination::open(backend, config, of)).await?;
+        let failed = match destination.write(Box::pin(Run::new(&destination, source).copy(view))).await {
+            Ok(outcome) if outcome.is_committed => break (destination, outcome),
+            failed => failed,
+        };
+        Box::pin(destination.discard()).await;
+        if attempts_left == 0 || !failed.as_ref().is_err_and(|error| error.code == REPEAT) {
             return failed;
         }
     };

@@ -21,6 +21,7 @@ expect 'root gives no directory away' test "$(stat -c %U /mnt/of-root)" = root
 systemctl stop flumen
 
 chown root $CONFIG
+must flumen service install
 systemctl start flumen 2>/dev/null
 expect 'the marker still forbids an empty directory' within 20 has_logged 'delete /var/lib/flumen-node/environment'
 rm /var/lib/flumen-node/environment

@@ -11,9 +11,13 @@ use flumen_replication::Term;
 
 impl<B: IoBackend> Destination<'_, B> {
     /// Fails if a segment file of the backup is missing or too short. A run would not copy it again.
-    pub(super) async fn check_files(&self) -> Result<()> {
+    /// The journal can still have a partition that a run has dropped, so only those of the `stored` metadata count.
+    pub(super) async fn check_files(&self, stored: &MetadataView) -> Result<()> {
         for log in self.shards.iter().flat_map(|shard| shard.log().raft_groups()) {
-            let Some(segments) = log.segments() else { continue };
+            let Some(segments) = log.segments().filter(|_| stored.partition(log.raft_group()).is_some())
+            else {
+                continue;
+            };
             if let Some(first) =
                 segments.repairer().missing_files(self.backend, log.log_start()).await.first()
             {

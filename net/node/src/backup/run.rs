@@ -22,7 +22,9 @@ use std::time::Duration;
 const FEATURES: [Feature; 4] =
     [Feature::SettingsAsText, Feature::Queues, Feature::ShareGroups, Feature::Delays];
 
-const CUTS_MAX: u32 = 12;
+pub(super) const CUTS_MAX: u32 = 12;
+/// The code of a run that must be discarded and repeated, because the source has deleted a half-updated topic.
+pub(super) const REPEAT: Code = Code::UnknownTopic;
 /// The pause before a new cut grows by this much, so that a new leader can finish its compaction.
 const BACKOFF: Duration = Duration::from_millis(250);
 
@@ -51,16 +53,16 @@ impl<'a, B: IoBackend> Run<'a, B> {
     pub(super) async fn copy(mut self, view: MetadataView) -> Result<BackupOutcome> {
         let outcome = self.copy_cuts(view).await;
         self.source.hold(BTreeMap::new()).await;
-        outcome.map(|outcome| BackupOutcome { deleted: &self.deleted - &outcome.kept, ..outcome })
+        outcome.map(|outcome| BackupOutcome { deleted: self.deleted, ..outcome })
     }
 
     async fn copy_cuts(&mut self, mut view: MetadataView) -> Result<BackupOutcome> {
         let backend = self.destination.backend;
-        self.destination.check_files().await?;
-        let earlier = match self.source.prunes_deleted_topics() {
-            true => EarlierBackup::default(),
-            false => EarlierBackup::read(&self.destination.shards[0])?,
-        };
+        let stored = EarlierBackup::read(self.destination)?;
+        self.destination.check_files(&stored.view).await?;
+        // A first run that has not finished may have any part of a topic.
+        let keeps_topics = self.destination.is_staged() && !self.source.prunes_deleted_topics();
+        let earlier = if keeps_topics { stored } else { EarlierBackup::default() };
         let mut cuts = 0;
         loop {
             self.source.hold(self.copied_ends(&view)).await;
@@ -93,6 +95,7 @@ impl<'a, B: IoBackend> Run<'a, B> {
         self.check_tiered(&machine.view(), &partitions)?;
         let mut alone = machine.to_standalone(superblock.directory_id, superblock.shards);
         let kept = alone.keep_deleted_topics(&earlier.view);
+        earlier.require_unchanged(self.destination, &kept)?;
         let view = alone.view();
         let metadata = RaftGroupState { machine: alone.snapshot(), ..metadata };
         transactional
@@ -126,7 +129,9 @@ impl<'a, B: IoBackend> Run<'a, B> {
             let shard = &shards[usize::from(partition.shard().0)];
             if let Err(error) = async { shard.copy(raft_group, snapshot?, &mut self.source).await }.await {
                 let name = format!("{}/{}", topic.name.as_str(), partition.number);
-                self.deleted.extend((error.code == Code::UnknownTopic).then(|| topic.name.to_string()));
+                if error.code == Code::UnknownTopic && earlier.view.topic_by_id(topic.id).is_none() {
+                    self.deleted.insert(topic.name.to_string());
+                }
                 let error = self.partition_error(raft_group, &name, &error).await?;
                 missing.push((name, error));
                 ends.insert((topic.id, partition.number), shard.checkpoint_partial(raft_group).await?);

@@ -3,7 +3,7 @@
 use crate::audit::AuditLog;
 use crate::counters::Counters;
 use crate::health::SecurityHealth;
-use crate::listener::{ANONYMOUS_LOGIN, ListenerPolicy, SecurityProtocol};
+use crate::listener::{ANONYMOUS_LOGIN, ListenerPolicy};
 use crate::login::external::ExternalUser;
 use crate::login::policy::CERTIFICATE_LOGIN;
 use crate::login::{LoginConfig, Logins};
@@ -63,9 +63,8 @@ impl NodeSecurity {
     /// A warning if anonymous clients have more rights than their own ACLs give them.
     pub fn anonymous_warning(&self, tables: &SecurityTables) -> Option<&'static str> {
         let allows_all = |acl: &Acl| acl.principal == ANY_PRINCIPAL && acl.permission == Permission::Allow;
-        let is_named = |listener: &ListenerPolicy| listener.protocol != SecurityProtocol::Auto;
-        if self.mode(tables) != SecurityMode::Enforce && self.login.kafka_listeners.iter().any(is_named) {
-            Some("admits every client in spite of kafka_security: run `flumen security enforce`")
+        if self.mode(tables) != SecurityMode::Enforce {
+            Some("admits every client in spite of --security: run `flumen security enforce`")
         } else if !self.login.kafka_listeners.iter().any(|listener| listener.allows(ANONYMOUS_LOGIN)) {
             None
         } else if tables.acls(&AclFilter::default()).any(allows_all) {

@@ -99,6 +99,7 @@ fn probes_need_no_login_and_metrics_need_tls_and_describe_on_the_cluster() {
     node.ok(&["user", "delete", "prometheus"]);
     until("the deleted user is refused", || statuses() == (401, 200));
     node.ok(&["security", "observe"]);
+    assert!(node.ok(&["status"]).contains("admits every client"));
     until("plaintext is served again", || get_plain(https.address, "/metrics", "").0 == 200);
 }
 

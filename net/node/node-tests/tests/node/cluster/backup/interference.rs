@@ -151,6 +151,38 @@ fn has_segments(nodes: &Nodes, node: usize) -> bool {
 }
 
 #[test]
+fn a_topic_that_is_deleted_while_it_is_copied_keeps_its_previous_state_and_later_runs_work() {
+    for name in ["input", "new"] {
+        each(1, move |nodes| async move {
+            let mut expected = prepare(&nodes).await;
+            if name == "new" {
+                nodes.call_with_retry(&DeleteTopicRequest { name: "input".into() }).await.unwrap();
+                nodes.create_filled(name, -1, 0).await;
+                for _ in 0..JOBS {
+                    nodes.produce(name, 0, &"x".repeat(20_000)).await;
+                }
+            }
+            let delete = async move |nodes: &Nodes, step| {
+                if step == Step::Records(1) {
+                    nodes.call_with_retry(&DeleteTopicRequest { name: name.into() }).await.unwrap();
+                    nodes.backend.sleep(Duration::from_secs(1)).await;
+                }
+                Ok(())
+            };
+            let outcome = run(&nodes, delete).await.unwrap();
+            assert_eq!(Vec::from_iter(outcome.kept), ["input"]);
+            assert_eq!(outcome.deleted.contains(name), name == "new");
+            assert_eq!(contents(&nodes).await[..2], expected);
+
+            nodes.produce("output", 0, "done").await;
+            run(&nodes, async |_, _| Ok(())).await.unwrap();
+            expected[0].1 += 1;
+            assert_eq!(contents(&nodes).await, expected);
+        });
+    }
+}
+
+#[test]
 fn a_power_loss_at_any_write_leaves_the_previous_run_or_the_new_one() {
     lose_power_at_each_write(false);
 }
