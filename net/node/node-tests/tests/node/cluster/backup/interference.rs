@@ -165,7 +165,7 @@ fn a_topic_that_is_deleted_while_it_is_copied_keeps_its_previous_state_and_later
             let delete = async move |nodes: &Nodes, step| {
                 if step == Step::Records(1) {
                     nodes.call_with_retry(&DeleteTopicRequest { name: name.into() }).await.unwrap();
-                    nodes.backend.sleep(Duration::from_secs(1)).await;
+                    nodes.backend.sleep(ms(1_000)).await;
                 }
                 Ok(())
             };
