@@ -2,6 +2,7 @@
 //! or joins at its old address. The member that it calls decides whether it may take the old directory's place.
 
 use crate::assembly::NodeContext;
+use crate::security::require_stored_mode;
 use flumen_controller::sole_replicas;
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Address, Command, Member, MetadataView, Node, NodeState};
@@ -109,6 +110,7 @@ impl<B: IoBackend> DiskReplacement<B> {
         if view.nodes().iter().any(|node| node.directory == joiner.directory) {
             return Ok(());
         }
+        require_stored_mode(&self.context, &view)?;
         let is_there = |node: &&Node| node.state != NodeState::Lost && node.peer_address() == Some(at);
         let mut discarded = None;
         for old in view.nodes().iter().filter(is_there) {

@@ -12,6 +12,7 @@ use crate::assembly::NodeContext;
 use crate::directory::has_superblock;
 use flumen_access::NodeSecurity;
 use flumen_engine::Shard;
+use flumen_engine::metadata::MetadataView;
 use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -106,6 +107,21 @@ pub(crate) fn require_tls_if_founding(
 ) {
     if marker.is_some() && !has_joined(superblock) {
         context.is_peer_tls_required.store(true, Ordering::Release);
+    }
+}
+
+/// Delays a join while this node is about to store the mode `enforce`. The new node would find no mode, and take
+/// the cluster for one without security.
+///
+/// # Errors
+/// [`Code::NotReady`].
+pub(crate) fn require_stored_mode(context: &NodeContext, view: &MetadataView) -> Result<()> {
+    let tables = view.security();
+    match &context.config.security {
+        Some(security) if tables.mode().is_none() && security.node.mode(tables) == SecurityMode::Enforce => {
+            Err(Error::new(Code::NotReady, "the cluster is still setting up its security"))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -14,8 +14,8 @@ use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Error, NodeId};
 use flumen_node::{
-    Address, ClusterConfig, CoreReport, DataPaths, Handle, KafkaConfig, KafkaListener, Listening, Names,
-    NodeConfig, Observer, Secret,
+    Address, ClusterConfig, CoreReport, DataPaths, Handle, InitialMode, KafkaConfig, KafkaListener,
+    Listening, Names, NodeConfig, Observer, Secret, SecurityConfig,
 };
 use flumen_simulated_node::{mains, security};
 use std::cell::{Cell, RefCell};
@@ -186,7 +186,7 @@ fn planned_config(number: usize, plan: &ClusterPlan) -> NodeConfig {
         config.limits.connections_max *= 4;
     }
     config.cluster = config.cluster.filter(|_| plan.nodes > 1);
-    config.security = plan.has_security.then(|| security(LoginConfig::default()));
+    config.security = plan.has_security.then(observing);
     config
 }
 
@@ -241,9 +241,14 @@ pub(super) fn start_until_failure(
     process
 }
 
+/// The disks are formatted without security, so the cluster observes until its operator enforces.
+fn observing() -> SecurityConfig {
+    SecurityConfig { initial_mode: InitialMode::Observe, ..security(LoginConfig::default()) }
+}
+
 fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
     // The security state of a process does not outlive it.
-    let security = config.security.as_ref().map(|_| security(LoginConfig::default()));
+    let security = config.security.as_ref().map(|_| observing());
     let config = NodeConfig { security, ..config.clone() };
     let cores = usize::from(config.shards);
     let seen = Arc::new(NodeObserver::default());

@@ -146,7 +146,6 @@ pub const MOVED: &[(&str, &str)] = &[
     ("flumen_engine::shard::future_timestamps", "flumen_engine::retention::future_timestamps"),
     ("flumen_engine::shard::retention", "flumen_engine::retention::enforcer"),
     ("flumen_node::retention::file", "flumen_log::state_file"),
-    ("flumen_node::state_file", "flumen_log::state_file"),
     ("flumen_engine::shard::scrub", "flumen_engine::catch_up::scrubber"),
     ("flumen_engine::shard::snapshot", "flumen_engine::catch_up::snapshot"),
 ];

@@ -66,6 +66,8 @@ fn a_worker_that_has_lost_its_lock_does_not_start_the_running_job_again() {
     until("its lock has expired", || !states(&node, "").contains("running"));
     send_signal(worker.0.id(), "CONT");
     until("the worker has it again", || states(&node, "").contains("0:running"));
+    // The node reports the job before the worker has read it.
+    std::thread::sleep(Duration::from_secs(1));
     std::fs::write(files.path().join("go"), "").unwrap();
     until("both jobs have ended", || states(&node, "").is_empty());
     assert_eq!(started(), "new\namend\n");

@@ -214,10 +214,7 @@ fn negative_timestamp_limits_of_an_older_release_mean_unlimited() {
     let below = [&[1, 2][..], &[&[32][..], &(-1_i64).to_le_bytes(), &[33], &(-2_i64).to_le_bytes()].concat()]
         .concat();
     let (settings, _) = TopicSettings::decode(&below).expect("it opens");
-    assert_eq!(
-        (settings.timestamp_after_ms_max(), settings.timestamp_before_ms_max()),
-        (3_600_000, u64::MAX)
-    );
+    assert_eq!((settings.timestamp_after_ms_max(), settings.timestamp_before_ms_max()), (u64::MAX, u64::MAX));
 }
 
 #[test]

@@ -174,6 +174,7 @@ fn wrong_timestamps_neither_shorten_nor_extend_the_minimum_lag() {
             ("cleanup.policy", "compact"),
             ("min.compaction.lag.ms", "4000"),
             ("max.compaction.lag.ms", "4000"),
+            ("message.timestamp.after.max.ms", "-1"),
         ];
         let partitions = client.create_with("table", 3, &lags).await;
         for (partition, error_ms) in partitions.iter().zip([-400 * DAY_MS, 0, 400 * DAY_MS]) {

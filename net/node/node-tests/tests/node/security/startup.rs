@@ -99,6 +99,20 @@ fn a_new_node_or_cluster_is_never_open_and_the_admin_can_log_in_as_soon_as_it_is
 }
 
 #[test]
+fn nodes_that_start_together_with_their_founder_enforce() {
+    for delay_ms in (0..60).step_by(10) {
+        run(delay_ms, Setup { nodes: 3, is_started: false, ..Setup::default() }, move |s| async move {
+            s.start(4);
+            s.start(5);
+            s.backend.sleep(Duration::from_millis(delay_ms * 5)).await;
+            s.start_with(1, |config| config.cluster.as_mut().unwrap().members.clear());
+            s.wait_ready_and_never_open().await;
+            assert_eq!([4, 5].map(|id| s.tables(id).mode()), [Some(SecurityMode::Enforce); 2]);
+        });
+    }
+}
+
+#[test]
 fn a_power_loss_between_formatting_and_the_first_user_never_leaves_an_open_node() {
     run(2, Setup { is_started: false, ..Setup::default() }, |s| async move {
         let is_interrupted_at = async |path: &str, changes| {
