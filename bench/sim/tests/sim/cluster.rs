@@ -300,13 +300,10 @@ fn an_impatient_operator_loses_no_acknowledged_record() {
 #[test]
 #[ignore = "slow"]
 fn an_impatient_operator_keeps_backups_and_finds_a_way_out_by_the_advice() {
-    let commands = vec![
-        "impatient: back up",
-        "impatient: run a second copy of a node",
-        "impatient: lose a file",
-        "impatient: accepted losses",
-    ];
+    let commands =
+        vec!["impatient: back up", "impatient: run a second copy of a node", "impatient: lose a file"];
     holds_until("impatient", commands);
+    holds_in(17, "impatient", &["impatient: accepted losses"]);
 }
 
 #[test]
