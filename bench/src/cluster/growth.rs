@@ -8,7 +8,7 @@ use flumen_client::blocking::RawConnection;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_model::error::{Code, Error, Kind, Result};
 use flumen_model::{NodeId, ShardId};
-use flumen_wire::{OrderRequest, PartitionReplicas, ReplicasRequest, Request};
+use flumen_wire::{AdminOperationRequest, PartitionReplicas, ReplicasRequest, Request};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -45,7 +45,7 @@ pub(super) fn admin_operation(
     nodes: &[SocketAddr],
     admin_operation: AdminOperation,
 ) -> Result<ReassignmentProgress> {
-    Ok(call_any_node(nodes, &OrderRequest { order: admin_operation })?.progress)
+    Ok(call_any_node(nodes, &AdminOperationRequest { order: admin_operation })?.progress)
 }
 
 impl FaultInjector {

@@ -28,7 +28,7 @@ fn client(context: &RunContext, rng: &mut Rng) -> Client {
     // Time out an unresponsive node as quickly as the Kafka writers do.
     let settings =
         Settings { request_timeout: Duration::from_secs(3), seed: rng.next_u64(), ..Settings::default() };
-    Client::of_servers(servers, settings)
+    Client::with_bootstrap_servers(servers, settings)
 }
 
 /// Waits until every node knows the topics, because the client fails as soon as one node reports an unknown

@@ -9,8 +9,8 @@ use flumen_model::TopicId;
 use flumen_model::batch::{self, BatchView};
 use flumen_model::node::limits::FRAME_BYTES_MAX;
 use flumen_wire::{
-    AnyRequest, CreateTopicReply, DescribeReply, FRAME_HEADER_BYTES, GroupDescription, GroupState,
-    HelloReply, HelloRequest, MetadataReply, Next, Opening, ProduceReply, ProduceRequest, PushHead, Request,
+    AnyRequest, CreateTopicReply, DescribeReply, FRAME_HEADER_BYTES, HelloReply, HelloRequest, MetadataReply,
+    Next, Opening, PartitionDescription, PartitionState, ProduceReply, ProduceRequest, PushHead, Request,
     StatusReply, SubscribeReply, SubscribeRequest, encode_push_header, encode_reply, frame, read_opening,
 };
 use std::collections::BTreeMap;
@@ -67,7 +67,7 @@ impl Memory {
     }
 
     fn describe(&self, request: &DescribeRequest) -> DescribeReply {
-        let describe = |raft_group: &RaftGroupId| GroupDescription {
+        let describe = |raft_group: &RaftGroupId| PartitionDescription {
             group: *raft_group,
             error: None,
             log_start: Offset(0),
@@ -75,7 +75,7 @@ impl Memory {
             log_end: Offset(self.partitions[raft_group].end),
             bytes: 0,
             leader_epoch: 1,
-            state: GroupState::Healthy,
+            state: PartitionState::Healthy,
             damaged_from: None,
         };
         DescribeReply { groups: request.groups.iter().map(describe).collect() }

@@ -39,7 +39,7 @@ pub(super) fn add_user(admin: &mut RawConnection, tls: &Security, other_acls: us
     let salt: [u8; 16] = flumen_tls::random_bytes();
     let credential =
         flumen_sasl::credential_from_password(ScramMechanism::Sha256, password.as_bytes(), &salt, ITERATIONS);
-    admin.call_node(&AlterUserRequest {
+    admin.call(&AlterUserRequest {
         name: USER.to_owned(),
         credentials: vec![credential],
         must_be_new: true,
@@ -67,7 +67,7 @@ pub(super) fn add_user(admin: &mut RawConnection, tls: &Security, other_acls: us
         )
     }));
     for acls in acls.chunks(ACLS_PER_REQUEST) {
-        admin.call_node(&CreateAclsRequest { acls: acls.to_vec() })?;
+        admin.call(&CreateAclsRequest { acls: acls.to_vec() })?;
     }
     Ok(tls.clone().with_password(USER, &password))
 }

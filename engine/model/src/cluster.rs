@@ -114,21 +114,3 @@ pub struct ReplicaReport {
     /// The voter sets of the configuration. A leader needs a majority of each.
     pub voters: Vec<Vec<u64>>,
 }
-
-// The names under which 0.1.0 exported these types.
-pub use {
-    AdminOperation as Order, AdminOperationResolver as OrderResolver, ArchivedAdminOperation as ArchivedOrder,
-};
-pub use {ArchivedQuorumLoss as ArchivedLoss, QuorumLoss as Loss, QuorumLossResolver as LossResolver};
-pub use {
-    ArchivedReassignmentProgress as ArchivedProgress, ReassignmentProgress as Progress,
-    ReassignmentProgressResolver as ProgressResolver,
-};
-pub use {
-    ArchivedReplicaReport as ArchivedHolding, ReplicaReport as Holding,
-    ReplicaReportResolver as HoldingResolver,
-};
-pub use {
-    ArchivedReplicaReportScope as ArchivedSurvey, ReplicaReportScope as Survey,
-    ReplicaReportScopeResolver as SurveyResolver,
-};

@@ -102,8 +102,8 @@ codes! {
     OutOfOrderSequence = 31, Invalid, kafka 45;
     /// An idempotent producer was fenced by a newer epoch.
     ProducerFenced = 32, Invalid, kafka 47;
-    /// The consumer group or subscription does not exist. Also available as [`Code::UnknownGroup`].
-    UnknownSubscription = 33, Invalid, kafka 69;
+    /// The consumer group or subscription does not exist.
+    UnknownGroup = 33, Invalid, kafka 69;
     /// This node does not support the version, feature or operation.
     Unsupported = 34, Invalid, kafka 35;
     /// The batch is a duplicate, and older than the batches whose offsets the leader still remembers.
@@ -143,9 +143,8 @@ codes! {
     GroupSubscribed = 79, Invalid, kafka 86;
     /// The metadata of a committed offset is too long.
     MetadataTooLarge = 80, Invalid, kafka 12;
-    /// The worker has not acquired the record: its lock expired, and another worker may have it. Also
-    /// available as [`Code::NotAcquired`].
-    NotLent = 81, Invalid, kafka 121;
+    /// The worker has not acquired the record: its lock expired, and another worker may have it.
+    NotAcquired = 81, Invalid, kafka 121;
     /// The member epoch does not match the coordinator's: give up all partitions and rejoin the group.
     FencedMemberEpoch = 82, Invalid, kafka 110;
     /// An offset commit carries an outdated member epoch.
@@ -187,15 +186,6 @@ codes! {
     /// A conditional append was refused, because the partition ends at another offset: see
     /// [`Error::end_offset`].
     OffsetMismatch = 120, Invalid, kafka 42;
-}
-
-// These stay constants, because the variants' names are in `Debug` output and in released programs' imports.
-#[allow(non_upper_case_globals)]
-impl Code {
-    /// The consumer group or subscription does not exist. The same code as [`Code::UnknownSubscription`].
-    pub const UnknownGroup: Code = Code::UnknownSubscription;
-    /// The worker has not acquired the record. The same code as [`Code::NotLent`].
-    pub const NotAcquired: Code = Code::NotLent;
 }
 
 /// An error code and a message that gives the cause and the remedy.

@@ -63,19 +63,12 @@ id! {
     UnixMillis(i64)
 }
 
-// The names under which 0.1.0 exported it.
-pub use {
-    ArchivedRaftGroupId as ArchivedGroupId, RaftGroupId as GroupId, RaftGroupIdResolver as GroupIdResolver,
-};
-
 impl RaftGroupId {
     /// The metadata Raft group, which holds topics, settings and replica placement. It is always on shard 0.
     pub const METADATA: RaftGroupId = RaftGroupId(0);
     /// The offsets Raft group, which holds the committed offsets of consumer groups and subscriptions. It is
     /// always on shard 0.
     pub const OFFSETS: RaftGroupId = RaftGroupId(1);
-    /// The name under which 0.1.0 exported [`RaftGroupId::OFFSETS`].
-    pub const POSITIONS: RaftGroupId = RaftGroupId::OFFSETS;
     /// The first id that is allocated to a partition. Lower ids are reserved for internal Raft groups.
     pub const FIRST_DATA: RaftGroupId = RaftGroupId(16);
 

@@ -1,8 +1,4 @@
 //! The limits that a client needs to know: those of the native protocol, of names and of topic settings.
-//!
-//! The deprecated items describe node internals. They remain so that programs written for 0.1.0 compile.
-
-mod deprecated;
 
 pub use crate::node::limits::{
     BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, CLIENT_ID_BYTES_MAX, COLD_REQUEST_BYTES_MAX,
@@ -10,7 +6,6 @@ pub use crate::node::limits::{
     NAME_BYTES_MAX, ORDINARY_BATCH_BYTES_MAX, PRODUCER_BATCHES_KEPT, SEGMENT_BYTES_MIN, TOPIC_PARTITIONS_MAX,
     TOPIC_SETTINGS_BYTES_MAX,
 };
-pub use deprecated::*;
 
 /// The most replicas of a partition, unless its topic opts in to five.
 pub const REPLICAS_MAX: usize = crate::node::limits::FAILOVER_REPLICAS;

@@ -23,8 +23,8 @@ use flumen_client::model::batch::{BatchBuilder, Compression};
 use flumen_client::model::{Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_client::{Client, NewRecord, ProducerSettings, Settings, Worker, WorkerSettings};
 use flumen_wire::{
-    Acks, CreateTopicRequest, CreditRequest, MetadataRequest, SettleRequest, Settlement, SubscribeRequest,
-    TakeRequest, Verdict,
+    AcknowledgeRequest, AcknowledgeType, Acknowledgement, Acks, AcquireRequest, CreateTopicRequest,
+    CreditRequest, MetadataRequest, SubscribeRequest,
 };
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -276,7 +276,7 @@ impl Lane {
         let group = self.group;
         let worker = 1;
         let first = self.next;
-        self.reader.send(&TakeRequest {
+        self.reader.send(&AcquireRequest {
             groups: vec![group],
             worker,
             records_max: 1,
@@ -286,8 +286,8 @@ impl Lane {
         let delivered = self.produce(true)?;
         let began = Instant::now();
         self.next = first.plus(1);
-        let settlements = vec![Settlement { first, end: self.next, verdict: Verdict::Accept }];
-        self.reader.call(&SettleRequest { group, worker, settlements })?;
+        let settlements = vec![Acknowledgement { first, end: self.next, verdict: AcknowledgeType::Accept }];
+        self.reader.call(&AcknowledgeRequest { group, worker, settlements })?;
         Ok([delivered, began.elapsed()])
     }
 }

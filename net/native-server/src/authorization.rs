@@ -10,7 +10,8 @@ use flumen_model::node::topic::{DEAD_LETTER_PREFIX, TopicSettings};
 use flumen_model::security::Operation::{self, *};
 use flumen_model::security::ResourceType;
 use flumen_model::{Code, Error, RaftGroupId, Result};
-use flumen_wire::node::{AnyRequest, CheckRightRequest};
+use flumen_wire::AnyRequest;
+use flumen_wire::node::CheckRightRequest;
 use flumen_wire::{CommitAsMemberRequest, OffsetCommit};
 
 impl<B: IoBackend> Connection<B> {
@@ -63,8 +64,8 @@ impl<B: IoBackend> RequestContext<B> {
             R::DescribeTransaction(request) => access.authorize(Describe, TransactionalId(&request.id)),
             R::Fetch(request) => self.authorize_read(request.group),
             R::Subscribe(request) => self.authorize_read(request.group),
-            R::Take(request) => self.authorize_worker(&request.groups),
-            R::Settle(request) => self.authorize_worker(&[request.group]),
+            R::Acquire(request) => self.authorize_worker(&request.groups),
+            R::Acknowledge(request) => self.authorize_worker(&[request.group]),
             R::DescribeDelivery(request) => self.authorize_worker(&[request.raft_group]),
             R::ConfirmStart(request) => self.authorize_worker(&[request.raft_group]),
             R::ListOffsets(request) => access.authorize_partition(Describe, request.group),
@@ -88,9 +89,9 @@ impl<B: IoBackend> RequestContext<B> {
             R::DescribeCompaction(request) => access.authorize(Describe, Topic(&request.topic)),
             R::Replicas(request) => access.authorize(Describe, Topic(&request.topic)),
 
-            R::CommitPositions(request) => self.authorize_commit(&request.subscription, &request.positions),
+            R::CommitOffsets(request) => self.authorize_commit(&request.subscription, &request.positions),
             R::CommitAsMember(request) => self.authorize_commit(&request.subscription, &request.positions),
-            R::FetchPositions(request) => access.authorize(Describe, Group(&request.subscription)),
+            R::FetchOffsets(request) => access.authorize(Describe, Group(&request.subscription)),
             R::DescribeMembers(request) => access.authorize(Describe, Group(&request.group)),
             R::AssignedTopics(request) => access.authorize(Describe, Group(&request.group)),
             R::DeleteSubscription(request) => access.authorize(Delete, Group(&request.subscription)),
@@ -100,8 +101,10 @@ impl<B: IoBackend> RequestContext<B> {
 
             R::ChangeSettings(_) => access.authorize(AlterConfigs, Cluster),
             R::Status(_) | R::Activity(_) => access.authorize(Describe, Cluster),
-            R::Order(request) if request.order == AdminOperation::Look => access.authorize(Describe, Cluster),
-            R::Order(_) => access.authorize(Alter, Cluster),
+            R::AdminOperation(request) if request.order == AdminOperation::Look => {
+                access.authorize(Describe, Cluster)
+            }
+            R::AdminOperation(_) => access.authorize(Alter, Cluster),
             R::Copy(_) | R::CopyCompacted(_) | R::CopySnapshots(_) => access.authorize_super_user(),
             R::HoldRecords(_) | R::HoldMarkers(_) | R::ReleaseMarkers(_) => access.authorize_super_user(),
             R::Mirror(request) => self.authorize_mirror(&request.json),

@@ -16,7 +16,7 @@ use flumen_io::local::Notify;
 use flumen_model::node::placement::ShardPlacement;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_rpc::Router;
-use flumen_wire::node::FrameKind;
+use flumen_wire::FrameKind;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;

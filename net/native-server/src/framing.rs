@@ -6,8 +6,8 @@ use flumen_connection::{Frame, Framing, SendBuffer};
 use flumen_engine::Appended;
 use flumen_io::Mono;
 use flumen_model::{Error, RaftGroupId, Result};
-use flumen_wire::node::{FrameKind, encode_refusal, encode_reply};
 use flumen_wire::{FrameHeader, Leader, Next, ProduceReply, ProduceRequest, frame};
+use flumen_wire::{FrameKind, encode_refusal, encode_reply};
 
 /// A request whose response is not complete yet.
 #[derive(Clone, Copy, Debug)]

@@ -29,11 +29,9 @@ use flumen_model::cluster::AdminOperation;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_rpc::NewProducer;
-use flumen_wire::node::{
-    ActivityRequest, AnyRequest, ChangeSettingsRequest, CompactRequest, DescribeCompactionRequest, FrameKind,
-    Request, encode_reply,
-};
+use flumen_wire::node::{ActivityRequest, ChangeSettingsRequest, CompactRequest, DescribeCompactionRequest};
 use flumen_wire::*;
+use flumen_wire::{AnyRequest, FrameKind, Request, encode_reply};
 use partition_health::{describe_gaps, describe_health, preview_retention};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -95,16 +93,16 @@ impl<B: IoBackend> Connection<B> {
         match request {
             // These reserve memory later, in `read_with_capacity`.
             AnyRequest::Fetch(_)
-            | AnyRequest::Take(_)
+            | AnyRequest::Acquire(_)
             | AnyRequest::Copy(_)
             | AnyRequest::CopySnapshots(_)
             | AnyRequest::CopyCompacted(_) => body_bytes,
             AnyRequest::ListOffsets(ListOffsetsRequest {
                 of: OffsetOf::Earliest | OffsetOf::Latest, ..
             })
-            | AnyRequest::Settle(_)
+            | AnyRequest::Acknowledge(_)
             | AnyRequest::Trim(_)
-            | AnyRequest::CommitPositions(_)
+            | AnyRequest::CommitOffsets(_)
             | AnyRequest::CommitAsMember(_)
             | AnyRequest::InitProducer(_)
             | AnyRequest::CreateTopic(_)
@@ -165,7 +163,7 @@ impl<B: IoBackend> Connection<B> {
                 };
                 self.read_with_capacity(slot, bytes_max, fetch).await
             }
-            AnyRequest::Take(mut request) => {
+            AnyRequest::Acquire(mut request) => {
                 let bytes_max = (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX);
                 let acquire = async |waited_ms| {
                     let paused_ms = self.wait_for_fetch_quota().await;
@@ -196,7 +194,7 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<Vec<Bytes>> {
         let context = &self.context;
         match request {
-            AnyRequest::Settle(request) => {
+            AnyRequest::Acknowledge(request) => {
                 self.note_acknowledgement(request.group);
                 acknowledge(context, request).await?;
                 Ok(reply::<AcknowledgeRequest>(correlation, &Empty))
@@ -247,14 +245,14 @@ impl<B: IoBackend> Connection<B> {
                 correlation,
                 &compaction::describe_compaction(context, &request).await?,
             )),
-            AnyRequest::FetchPositions(request) => {
+            AnyRequest::FetchOffsets(request) => {
                 Ok(reply::<FetchOffsetsRequest>(correlation, &groups::fetch_offsets(context, request).await?))
             }
             AnyRequest::ListSubscriptions(_) => Ok(reply::<ListSubscriptionsRequest>(
                 correlation,
                 &groups::list_subscriptions(context).await?,
             )),
-            AnyRequest::CommitPositions(CommitOffsetsRequest { subscription, positions }) => {
+            AnyRequest::CommitOffsets(CommitOffsetsRequest { subscription, positions }) => {
                 // A commit without a member id is accepted only while the consumer group of that name is
                 // empty.
                 let request =
@@ -325,7 +323,7 @@ impl<B: IoBackend> Connection<B> {
                 correlation,
                 &backup::hold::hold_records(&self.context, &request).await,
             )),
-            AnyRequest::Order(request) => {
+            AnyRequest::AdminOperation(request) => {
                 let progress = self.context.router.call_controller(request.order.clone()).await?;
                 if request.order != AdminOperation::Look {
                     self.context.access.audit("start admin operation", &format!("{:?}", request.order));
@@ -382,8 +380,8 @@ fn raft_group_of(request: &AnyRequest) -> Option<RaftGroupId> {
     match request {
         AnyRequest::Fetch(request) => Some(request.group),
         AnyRequest::Subscribe(request) => Some(request.group),
-        AnyRequest::Take(request) => request.groups.first().copied(),
-        AnyRequest::Settle(request) => Some(request.group),
+        AnyRequest::Acquire(request) => request.groups.first().copied(),
+        AnyRequest::Acknowledge(request) => Some(request.group),
         _ => None,
     }
 }

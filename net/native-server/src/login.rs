@@ -5,8 +5,8 @@ use crate::connection::Connection;
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Result};
-use flumen_wire::Body;
-use flumen_wire::node::{AuthenticateReply, AuthenticateRequest, FrameKind, encode_reply};
+use flumen_wire::node::{AuthenticateReply, AuthenticateRequest};
+use flumen_wire::{Body, FrameKind, encode_reply};
 
 impl<B: IoBackend> Connection<B> {
     /// Handles one step of a login. A failure closes the connection, unless the node runs without security.

@@ -13,8 +13,8 @@ use flumen_io::local::{Either, select2};
 use flumen_model::security::QuotaKind;
 use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::needs_validation;
-use flumen_wire::FRAME_HEADER_BYTES;
-use flumen_wire::node::{AnyProduceHead, FrameKind};
+use flumen_wire::node::AnyProduceHead;
+use flumen_wire::{FRAME_HEADER_BYTES, FrameKind};
 use std::rc::Rc;
 use std::time::Duration;
 

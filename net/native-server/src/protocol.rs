@@ -10,8 +10,8 @@ use flumen_connection::{AfterError, Frame, Framing, Protocol, RECEIVE_BYTES, Rea
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::live::NodeSettings;
 use flumen_model::{Code, Error, Result};
-use flumen_wire::node::{FrameKind, encode_refusal};
 use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader};
+use flumen_wire::{FrameKind, encode_refusal};
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -22,8 +22,8 @@ use flumen_wire::node::{
     FEATURE_CONFIRMED_STARTS,
 };
 use flumen_wire::{
-    AcknowledgeRequest, AcquireRequest, DescribeQueuesReply, DescribeQueuesRequest, Empty, QueueDescription,
-    Verdict, encode_acquire_reply_header, frame,
+    AcknowledgeRequest, AcknowledgeType, AcquireRequest, DescribeQueuesReply, DescribeQueuesRequest, Empty,
+    QueueDescription, encode_acquire_reply_header, frame,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -335,13 +335,13 @@ fn check_count(raft_groups: usize) -> Result<()> {
     Err(Error::new(Code::InvalidRequest, message))
 }
 
-fn engine_verdict(verdict: Verdict) -> EngineVerdict {
+fn engine_verdict(verdict: AcknowledgeType) -> EngineVerdict {
     match verdict {
-        Verdict::Accept => EngineVerdict::Accept,
-        Verdict::Release(after) => EngineVerdict::Release(after),
-        Verdict::Reject => EngineVerdict::Reject,
-        Verdict::Renew => EngineVerdict::Renew,
-        Verdict::Return => EngineVerdict::Return,
+        AcknowledgeType::Accept => EngineVerdict::Accept,
+        AcknowledgeType::Release(after) => EngineVerdict::Release(after),
+        AcknowledgeType::Reject => EngineVerdict::Reject,
+        AcknowledgeType::Renew => EngineVerdict::Renew,
+        AcknowledgeType::Return => EngineVerdict::Return,
     }
 }
 

@@ -167,8 +167,8 @@ impl Messages {
             RoutesReply { node: NodeId(2), nodes: vec![node], topics: vec![topic] },
         );
         let mut led = BytesMut::new();
-        encode_led(std::slice::from_ref(&leader), &mut led);
-        self.put("reply", FrameKind::Led, &led[FRAME_HEADER_BYTES..]);
+        encode_leader_updates(std::slice::from_ref(&leader), &mut led);
+        self.put("reply", FrameKind::LeaderUpdates, &led[FRAME_HEADER_BYTES..]);
         let mut end = BytesMut::new();
         encode_push_end_led(3, &Error::new(Code::NotLeader, "moved"), Some(&leader), &mut end);
         let place = KINDS.iter().position(|row| row.kind == FrameKind::PushEnd).expect("it has a row") as u8;
@@ -177,17 +177,17 @@ impl Messages {
 
     fn of_committed_offsets(&mut self) {
         let position = Position { group: GROUP, offset: Offset(11), leader_epoch: 7, metadata: "m".into() };
-        let committed = CommittedPosition {
+        let committed = CommittedOffset {
             group: GROUP,
             offset: Offset(11),
             leader_epoch: 7,
             commit_time: UnixMillis(1234),
             metadata: "m".into(),
         };
-        self.pair(CommitPositionsRequest { subscription: "s".into(), positions: vec![position] }, Empty);
+        self.pair(CommitOffsetsRequest { subscription: "s".into(), positions: vec![position] }, Empty);
         self.pair(
-            FetchPositionsRequest { subscription: "s".into() },
-            FetchPositionsReply { positions: vec![committed] },
+            FetchOffsetsRequest { subscription: "s".into() },
+            FetchOffsetsReply { positions: vec![committed] },
         );
         self.pair(
             ListSubscriptionsRequest {},

@@ -92,7 +92,7 @@ impl BackupSource for ClusterSource {
     ) -> Result<CompactedChunk> {
         self.with_retry(async |client| {
             let request = CopyCompactedRequest { raft_group, from, to };
-            let reply = result(client.request_node(ShardId(0), &request).await)?;
+            let reply = result(client.request(ShardId(0), &request).await)?;
             let rest = CopyRequest { group: raft_group, from: Some(from), to, position: 0 };
             Ok(CompactedChunk {
                 records: complete(client, &rest, reply.copy).await?,
@@ -109,7 +109,7 @@ impl BackupSource for ClusterSource {
         let request = CopySnapshotsRequest { hold_ms, raft_groups: raft_groups.to_vec() };
         let rest = CopyRequest { group: RaftGroupId::METADATA, from: None, to: Offset(0), position: 0 };
         self.with_retry(async |client| {
-            let first = result(client.request_node(ShardId(0), &request).await)?;
+            let first = result(client.request(ShardId(0), &request).await)?;
             Ok(Snapshots::get(&complete(client, &rest, first).await?.runs[0])?.snapshots)
         })
         .await
@@ -118,8 +118,7 @@ impl BackupSource for ClusterSource {
     async fn hold_records(&mut self, run: u64, partitions: Vec<(RaftGroupId, Offset)>) -> Result<Vec<Space>> {
         // Half of the runs have no hold, which they must be correct without.
         let partitions = if run.is_multiple_of(2) { partitions } else { Vec::new() };
-        let reply =
-            result(self.client.request_node(ShardId(0), &HoldRecordsRequest { run, partitions }).await)?;
+        let reply = result(self.client.request(ShardId(0), &HoldRecordsRequest { run, partitions }).await)?;
         Ok(reply.low_disks.into_iter().map(|(free, total)| Space { free, total }).collect())
     }
 

@@ -152,7 +152,7 @@ async fn set(context: &ClusterContext, node: Option<NodeId>, key: &str, value: &
         ChangeSettingsRequest { node, set: vec![(key.to_owned(), value.to_owned())], unset: Vec::new() };
     for sim_node in context.used() {
         let mut client = NativeClient::at(&context.backend, "operator", sim_node::native(sim_node.number));
-        if let Response::Ok(_) = client.request_node(ShardId(0), &request).await {
+        if let Response::Ok(_) = client.request(ShardId(0), &request).await {
             return context.count(&format!("hardware: {key} set"), 1);
         }
     }

@@ -18,7 +18,7 @@ use flumen_kafka::messages::{
 use flumen_kafka::{Api, StrBytes, codes};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{TopicId, UnixMillis};
-use flumen_wire::{Settlement, Verdict};
+use flumen_wire::{AcknowledgeType, Acknowledgement};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -262,7 +262,8 @@ impl HealthyWorkers {
             self.run_jobs(&offsets, if rng.one_in(3) { 2 * LOCK } else { LOCK / 3 }).await;
             for job in &jobs {
                 let first = job.record.offset;
-                let ranges = vec![Settlement { first, end: first.plus(1), verdict: Verdict::Accept }];
+                let ranges =
+                    vec![Acknowledgement { first, end: first.plus(1), verdict: AcknowledgeType::Accept }];
                 acknowledger.act(|engine, now| engine.acknowledge_ranges(job.raft_group, ranges, now));
                 while acknowledger.act(|engine, _| engine.next_range_result()).is_none() {
                     context.backend.sleep(POLL_INTERVAL).await;

@@ -18,7 +18,7 @@ use flumen_client::core::worker::{AcquiredRecord, WorkerEngine};
 use flumen_io::IoBackend;
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{Offset, UnixMillis};
-use flumen_wire::{Settlement, Verdict};
+use flumen_wire::{AcknowledgeType, Acknowledgement};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -147,7 +147,7 @@ impl NativeQueue {
 
     async fn accept(&self, acknowledger: &Rc<Driver<Acknowledger>>, job: &AcquiredRecord) {
         let first = job.record.offset;
-        let ranges = vec![Settlement { first, end: first.plus(1), verdict: Verdict::Accept }];
+        let ranges = vec![Acknowledgement { first, end: first.plus(1), verdict: AcknowledgeType::Accept }];
         acknowledger.act(|engine, now| engine.acknowledge_ranges(job.raft_group, ranges, now));
         while acknowledger.act(|engine, _| engine.next_range_result()).is_none() {
             self.context.backend.sleep(POLL_INTERVAL).await;

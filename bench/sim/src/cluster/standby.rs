@@ -119,8 +119,7 @@ impl Standby {
         let node = sim_node::native(MACHINES.start + self.calls.replace(self.calls.get() + 1) % NODES);
         let mut client = NativeClient::at(&self.context.backend, "operator", node);
         client.timeout = TIMEOUT / 4;
-        let result = match client.request_node(ShardId(0), &MirrorRequest { json: to_json(&operation) }).await
-        {
+        let result = match client.request(ShardId(0), &MirrorRequest { json: to_json(&operation) }).await {
             Reply::Ok(reply) => Ok(serde_json::from_str(&reply.json).expect("it is the same release")),
             Reply::Refused(error) => Err(error.message),
             Reply::Lost => Err("no response".to_owned()),

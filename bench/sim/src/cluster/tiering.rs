@@ -73,14 +73,12 @@ impl Tiering {
     async fn call(&self, operation: Operation) -> Result<Value, String> {
         let mut client =
             NativeClient::at(&self.context.backend, "operator", sim_node::native(self.node.get()));
-        let why = match client
-            .request_node(ShardId(0), &TieringRequest { json: json!(operation).to_string() })
-            .await
-        {
-            Response::Ok(reply) => return Ok(serde_json::from_str(&reply.json).expect("it is JSON")),
-            Response::Refused(error) => error.message,
-            Response::Lost => "no response".to_owned(),
-        };
+        let why =
+            match client.request(ShardId(0), &TieringRequest { json: json!(operation).to_string() }).await {
+                Response::Ok(reply) => return Ok(serde_json::from_str(&reply.json).expect("it is JSON")),
+                Response::Refused(error) => error.message,
+                Response::Lost => "no response".to_owned(),
+            };
         self.node.update(|node| (node + 1) % self.context.plan.nodes);
         Err(why)
     }

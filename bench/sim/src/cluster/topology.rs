@@ -13,7 +13,7 @@ use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_model::{NodeId, ShardId};
-use flumen_wire::{MetadataRequest, OrderRequest, ReplicasRequest, Request};
+use flumen_wire::{AdminOperationRequest, MetadataRequest, ReplicasRequest, Request};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -211,8 +211,10 @@ impl TopologyChanger {
             self.context.replicated_since.set(None);
         }
         self.order(AdminOperation::Remove(node(at), true)).await?;
-        self.until(&OrderRequest { order: AdminOperation::Look }, |reply| reply.progress.leaving.is_empty())
-            .await?;
+        self.until(&AdminOperationRequest { order: AdminOperation::Look }, |reply| {
+            reply.progress.leaving.is_empty()
+        })
+        .await?;
         // A node that was down returns with all its old data.
         sim_node.set_used(true);
         self.expect("a node does not learn that it was removed", || sim_node.is_removed()).await?;
@@ -256,7 +258,7 @@ impl TopologyChanger {
             self.order(AdminOperation::Replicate(TOPIC.to_owned(), -1)).await?;
         }
         self.until_replicated(None).await?;
-        self.until(&OrderRequest { order: AdminOperation::Look }, |reply| is_idle(&reply.progress))
+        self.until(&AdminOperationRequest { order: AdminOperation::Look }, |reply| is_idle(&reply.progress))
             .await
             .map(drop)
     }
@@ -276,7 +278,7 @@ impl TopologyChanger {
 
     async fn order(&mut self, order: AdminOperation) -> Option<()> {
         self.context.log(|| format!("ADMIN: {order:?}"));
-        self.until(&OrderRequest { order }, |_| true).await.map(drop)
+        self.until(&AdminOperationRequest { order }, |_| true).await.map(drop)
     }
 
     /// Retries the request on random nodes until the response satisfies `is_good`.

@@ -91,21 +91,6 @@ impl NativeClient {
         self.links.clear();
     }
 
-    /// Sends a request of a kind in `flumen_wire::node` once.
-    pub async fn request_node<R: node::Request>(
-        &mut self,
-        shard: ShardId,
-        request: &R,
-    ) -> Response<R::Reply> {
-        let reply = |connection: &mut Connection, correlation| {
-            connection.next_event().map(|_| connection.take_node_reply(correlation))
-        };
-        match self.exchange_until(shard, |connection| connection.send_node(request), reply).await {
-            Ok(body) => response(node::decode_reply::<R>(&body)),
-            Err(Broken) => Response::Lost,
-        }
-    }
-
     /// Waits for the next batches of a subscription, or for its end.
     pub async fn next_push(&mut self, shard: ShardId) -> Response<Push> {
         match self.exchange(shard, |_| Ok(0)).await {
@@ -165,16 +150,6 @@ impl NativeClient {
         shard: ShardId,
         send: impl FnOnce(&mut Connection) -> flumen_model::Result<u32>,
     ) -> Result<Event, Broken> {
-        self.exchange_until(shard, send, |connection, _| connection.next_event()).await
-    }
-
-    /// Sends a request, and receives until `take` returns something for its correlation id.
-    async fn exchange_until<T>(
-        &mut self,
-        shard: ShardId,
-        send: impl FnOnce(&mut Connection) -> flumen_model::Result<u32>,
-        take: impl Fn(&mut Connection, u32) -> flumen_model::Result<Option<T>>,
-    ) -> Result<T, Broken> {
         let backend = self.backend.clone();
         // Take the connection out, so that a timeout drops it and a late response cannot be mistaken for the
         // next one.
@@ -182,8 +157,8 @@ impl NativeClient {
             Some(link) => link,
             None => timeout(&backend, REQUEST_TIMEOUT, self.open(shard)).await.map_err(|_| Broken)??,
         };
-        let correlation = send(&mut link.connection).map_err(|_| Broken)?;
-        let received = link.receive(|connection| take(connection, correlation));
+        send(&mut link.connection).map_err(|_| Broken)?;
+        let received = link.receive(Connection::next_event);
         let received = timeout(&backend, self.timeout, received).await.map_err(|_| Broken)??;
         self.links.insert(shard, link);
         Ok(received)

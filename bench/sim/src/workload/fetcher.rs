@@ -105,8 +105,7 @@ impl Fetcher {
             leader_epoch: 0,
             metadata: String::new(),
         };
-        let request =
-            CommitPositionsRequest { subscription: MANUAL_COMMITS.into(), positions: vec![position] };
+        let request = CommitOffsetsRequest { subscription: MANUAL_COMMITS.into(), positions: vec![position] };
         if self.rpc.request(ShardId(0), &request).await.ok().is_some() {
             self.shared.count("offsets committed manually", 1);
             self.shared.lock().oracle.subscriptions.acked(MANUAL_COMMITS, place.key, to);

@@ -219,7 +219,7 @@ fn add(
 
 /// A subscription's committed offsets, by Raft group.
 async fn kept(rpc: &mut NativeClient, subscription: &str) -> Result<Vec<(u64, u64)>, Unverified> {
-    let request = FetchPositionsRequest { subscription: subscription.to_string() };
+    let request = FetchOffsetsRequest { subscription: subscription.to_string() };
     match rpc.request_with_retry(ShardId(0), &request, WITHIN).await {
         Response::Ok(reply) => Ok(reply.positions.iter().map(|one| (one.group.0, one.offset.0)).collect()),
         Response::Refused(error) if error.code == Code::UnknownGroup => Ok(Vec::new()),

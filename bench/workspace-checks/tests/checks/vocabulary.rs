@@ -21,9 +21,8 @@ const RETIRED: [(&str, &str); 14] = [
     ("whoever", "the name of the actor"),
 ];
 
-/// Files that must name retired words: this list, the style guide, and released constants.
-const EXEMPT: [&str; 3] =
-    [file!(), "docs/development/CONTRIBUTING.md", "engine/model/src/limits/deprecated.rs"];
+/// Files that must name retired words: this list and the style guide.
+const EXEMPT: [&str; 2] = [file!(), "docs/development/CONTRIBUTING.md"];
 
 /// The retired words in a line, including plurals and the parts of identifiers.
 ///

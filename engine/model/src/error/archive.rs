@@ -37,11 +37,11 @@ archivable! {
     WrongShard = 11, FencedEpoch = 12, UnknownEpoch = 13, InvalidRequest = 20, InvalidBatch = 21,
     BatchChecksum = 22, BatchTooLarge = 23, InvalidTimestamp = 24, UnknownTopic = 25, TopicExists = 26,
     InvalidName = 27, InvalidSetting = 28, InvalidPartitions = 29, OffsetOutOfRange = 30,
-    OutOfOrderSequence = 31, ProducerFenced = 32, UnknownSubscription = 33, Unsupported = 34,
+    OutOfOrderSequence = 31, ProducerFenced = 32, UnknownGroup = 33, Unsupported = 34,
     DuplicateSequence = 35, InvalidReplication = 36, DiskFull = 40, LimitReached = 41, Corrupt = 50,
     LogFailed = 51, Closed = 60, UnknownMember = 70, IllegalGeneration = 71, RebalanceInProgress = 72,
     InconsistentProtocol = 73, FencedInstance = 74, InvalidGroup = 75, InvalidSessionTimeout = 76,
-    GroupFull = 77, GroupNotEmpty = 78, GroupSubscribed = 79, MetadataTooLarge = 80, NotLent = 81,
+    GroupFull = 77, GroupNotEmpty = 78, GroupSubscribed = 79, MetadataTooLarge = 80, NotAcquired = 81,
     FencedMemberEpoch = 82, StaleMemberEpoch = 83, UnreleasedInstance = 84, UnsupportedAssignor = 85,
     InvalidPattern = 86,
 }

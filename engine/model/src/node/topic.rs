@@ -70,9 +70,6 @@ pub const DEAD_LETTER_PREFIX: &str = "dlq.";
 /// starts.
 pub const REDRIVE_GROUP_PREFIX: &str = "flumen-redrive.";
 
-/// The name under which 0.1.0 exported [`DEAD_LETTER_PREFIX`].
-pub const DEAD_LETTERS_BEFORE: &str = DEAD_LETTER_PREFIX;
-
 /// Rejects a new topic's name if it is that of one of Kafka's internal topics.
 pub fn check_not_reserved(name: &str) -> Result<()> {
     if !RESERVED.contains(&name) {

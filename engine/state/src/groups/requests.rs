@@ -146,7 +146,7 @@ pub struct LeaveGroup {
 
 /// Commits offsets atomically, unless the member is fenced. The response comes when they are durable. A
 /// commit that names a generation of an unknown group fails with
-/// [`UnknownSubscription`](flumen_model::Code::UnknownGroup) (69), which OffsetCommit before v9
+/// [`UnknownGroup`](flumen_model::Code::UnknownGroup) (69), which OffsetCommit before v9
 /// reports as [`IllegalGeneration`](flumen_model::Code::IllegalGeneration) (22).
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct CommitOffsets {

@@ -214,9 +214,10 @@ mod tests {
     fn a_record_of_another_process_fails() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let mut producer = crate::blocking::Client::of_servers(address.into(), Settings::default())
-            .producer(ProducerSettings::default())
-            .unwrap();
+        let mut producer =
+            crate::blocking::Client::with_bootstrap_servers(address.into(), Settings::default())
+                .producer(ProducerSettings::default())
+                .unwrap();
         producer.driver.0.process.0 += 1;
         let error = producer.send_and_wait("t", 0, None, None).unwrap_err();
         assert!(error.message.contains("after fork"), "{error}");

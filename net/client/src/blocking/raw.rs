@@ -26,13 +26,13 @@ use std::time::{Duration, Instant};
 /// ```no_run
 /// use flumen_client::blocking::RawConnection;
 /// use flumen_client::core::connection::Event;
-/// use flumen_client::model::{GroupId, ShardId};
+/// use flumen_client::model::{RaftGroupId, ShardId};
 /// use flumen_client::wire::Acks;
 ///
 /// # fn run(batch: &[u8]) -> flumen_client::model::Result<()> {
 /// let mut connection = RawConnection::connect("127.0.0.1:9644", Some(ShardId(0)))?;
 /// for _ in 0..16 {
-///     connection.send_batch(GroupId(16), Acks::Quorum, batch)?;
+///     connection.send_batch(RaftGroupId(16), Acks::Quorum, batch)?;
 /// }
 /// while connection.in_flight() > 0 {
 ///     if let Event::Appended { correlation, result } = connection.recv()? {
@@ -277,29 +277,6 @@ impl RawConnection {
                 }
                 Some(other) => self.set_aside.push_back(other),
                 None => self.read()?,
-            }
-        }
-    }
-
-    /// Like [`RawConnection::call`], for the kinds in `flumen_wire::node`, which change between releases.
-    #[doc(hidden)]
-    pub fn call_node<R: node::Request>(&mut self, request: &R) -> Result<R::Reply> {
-        self.renew_session()?;
-        let sent_as = self.core.send_node(request)?;
-        self.flush()?;
-        loop {
-            let event = self.next_from_core();
-            let reply = self.core.take_node_reply(sent_as);
-            match (reply, event) {
-                // The node may close the connection right after its response.
-                (Some(body), event) => {
-                    self.set_aside.extend(event.ok().flatten());
-                    return node::decode_reply::<R>(&body);
-                }
-                (None, event) => match event? {
-                    Some(other) => self.set_aside.push_back(other),
-                    None => self.read()?,
-                },
             }
         }
     }

@@ -111,11 +111,6 @@ impl Subscriber {
         self.driver.engine().trouble()
     }
 
-    /// An earlier name of [`Subscriber::connection_error`].
-    pub fn trouble(&mut self) -> Option<Error> {
-        self.connection_error()
-    }
-
     /// The position, the next offset to read, of each partition for which it is known.
     pub fn positions(&mut self) -> Vec<(Arc<str>, PartitionNumber, Offset)> {
         self.driver.engine().positions()

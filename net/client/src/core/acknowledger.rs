@@ -12,7 +12,7 @@ use crate::core::worker::{AcquiredRecord, Source};
 use crate::settings::Settings;
 use bytes::Bytes;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
-use flumen_wire::{MetadataRequest, SettleRequest, Settlement, Verdict, decode_reply};
+use flumen_wire::{AcknowledgeRequest, AcknowledgeType, Acknowledgement, MetadataRequest, decode_reply};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -70,14 +70,14 @@ pub struct Acknowledger {
     session: Session,
     queue: String,
     /// Reused for each record.
-    request: SettleRequest,
+    request: AcknowledgeRequest,
     held: VecDeque<(Lock, Option<Weak<LockToken>>)>,
     /// The calls whose caller waits for the response, with the span of the offsets that each acknowledges.
     awaited: BTreeMap<CallId, Option<(RaftGroupId, Range<Offset>)>>,
     results: VecDeque<(CallId, Result<()>)>,
     /// First attempts, by endpoint and correlation id, with one entry for each range. One that fails becomes a call.
-    sent: VecDeque<((Endpoint, u32), Lock, Verdict)>,
-    calls: BTreeMap<CallId, (Lock, Verdict)>,
+    sent: VecDeque<((Endpoint, u32), Lock, AcknowledgeType)>,
+    calls: BTreeMap<CallId, (Lock, AcknowledgeType)>,
     /// The acknowledgements without a result, not counting renewals.
     pending: usize,
     first_error: Option<Error>,
@@ -102,7 +102,7 @@ impl Acknowledger {
         Ok(Acknowledger {
             session,
             queue: queue.to_owned(),
-            request: SettleRequest { group: RaftGroupId(0), worker, settlements: Vec::new() },
+            request: AcknowledgeRequest { group: RaftGroupId(0), worker, settlements: Vec::new() },
             held: VecDeque::new(),
             sent: VecDeque::new(),
             calls: BTreeMap::new(),
@@ -198,7 +198,7 @@ impl Acknowledger {
     fn acknowledging(&self) -> impl Iterator<Item = Lock> {
         let sent = self.sent.iter().map(|(_, lock, verdict)| (*lock, *verdict));
         let unanswered = sent.chain(self.calls.values().copied());
-        unanswered.filter(|(_, verdict)| *verdict != Verdict::Renew).map(|(lock, _)| lock)
+        unanswered.filter(|(_, verdict)| *verdict != AcknowledgeType::Renew).map(|(lock, _)| lock)
     }
 
     fn forget_dropped(&mut self) {
@@ -210,13 +210,14 @@ impl Acknowledger {
     pub fn acknowledge_ranges(
         &mut self,
         group: RaftGroupId,
-        settlements: Vec<Settlement>,
+        settlements: Vec<Acknowledgement>,
         now: Moment,
     ) -> CallId {
         self.session.resume();
         let span =
             settlements.first().zip(settlements.last()).map(|(first, last)| (group, first.first..last.end));
-        let call = self.call_leader(SettleRequest { group, worker: self.request.worker, settlements }, now);
+        let call =
+            self.call_leader(AcknowledgeRequest { group, worker: self.request.worker, settlements }, now);
         self.awaited.insert(call, span);
         call
     }
@@ -230,7 +231,7 @@ impl Acknowledger {
         &mut self,
         partition: PartitionNumber,
         offset: Offset,
-        verdict: Verdict,
+        verdict: AcknowledgeType,
         now: Moment,
     ) -> Result<()> {
         let index =
@@ -258,17 +259,17 @@ impl Acknowledger {
     }
 
     /// The ranges belong to one partition.
-    fn prepare(&mut self, ranges: &[Lock], verdict: Verdict) {
+    fn prepare(&mut self, ranges: &[Lock], verdict: AcknowledgeType) {
         self.request.group = ranges[0].raft_group;
         self.request.settlements.clear();
-        self.request.settlements.extend(ranges.iter().map(|lock| Settlement {
+        self.request.settlements.extend(ranges.iter().map(|lock| Acknowledgement {
             first: lock.offset,
             end: lock.end,
             verdict,
         }));
     }
 
-    fn send(&mut self, ranges: &[Lock], verdict: Verdict, now: Moment) {
+    fn send(&mut self, ranges: &[Lock], verdict: AcknowledgeType, now: Moment) {
         self.prepare(ranges, verdict);
         let leader = self.session.routes().endpoint(self.request.group);
         match leader.and_then(|place| Some((place, self.session.send_once(&self.request, place, now)?))) {
@@ -277,12 +278,12 @@ impl Acknowledger {
         }
     }
 
-    fn call(&mut self, lock: Lock, verdict: Verdict, now: Moment) {
+    fn call(&mut self, lock: Lock, verdict: AcknowledgeType, now: Moment) {
         // Renewals must not pile up while a leader is unreachable.
-        let covers = |(retried, _): &(Lock, Verdict)| {
+        let covers = |(retried, _): &(Lock, AcknowledgeType)| {
             retried.raft_group == lock.raft_group && retried.offset <= lock.offset && lock.end <= retried.end
         };
-        if verdict == Verdict::Renew && self.calls.values().any(covers) {
+        if verdict == AcknowledgeType::Renew && self.calls.values().any(covers) {
             return;
         }
         self.prepare(&[lock], verdict);
@@ -290,14 +291,14 @@ impl Acknowledger {
         self.calls.insert(call, (lock, verdict));
     }
 
-    fn call_leader(&mut self, request: SettleRequest, now: Moment) -> CallId {
+    fn call_leader(&mut self, request: AcknowledgeRequest, now: Moment) -> CallId {
         let route = Route::Leader { topic: self.queue.clone(), raft_group: request.group };
         self.session.call(request, route, OnLoss::Retry, now)
     }
 
-    fn complete(&mut self, lock: Lock, verdict: Verdict, error: Option<Error>, now: Moment) {
+    fn complete(&mut self, lock: Lock, verdict: AcknowledgeType, error: Option<Error>, now: Moment) {
         let Lock { partition, offset, .. } = lock;
-        if verdict == Verdict::Renew {
+        if verdict == AcknowledgeType::Renew {
             match error.map(|error| error.code) {
                 None => _ = self.confirmed_at.insert(lock.raft_group, now),
                 Some(Code::NotAcquired) => self.note_refused_renewal(lock, now),

@@ -84,12 +84,12 @@ pub(crate) fn list_subscriptions() -> AdminCall<ListSubscriptionsRequest> {
     idempotent(ListSubscriptionsRequest {}, FIRST)
 }
 
-pub(crate) fn fetch_offsets(name: &str) -> AdminCall<FetchPositionsRequest> {
-    idempotent(FetchPositionsRequest { subscription: name.to_string() }, FIRST)
+pub(crate) fn fetch_offsets(name: &str) -> AdminCall<FetchOffsetsRequest> {
+    idempotent(FetchOffsetsRequest { subscription: name.to_string() }, FIRST)
 }
 
-pub(crate) fn commit_offsets(name: &str, positions: Vec<Position>) -> AdminCall<CommitPositionsRequest> {
-    idempotent(CommitPositionsRequest { subscription: name.to_string(), positions }, FIRST)
+pub(crate) fn commit_offsets(name: &str, positions: Vec<Position>) -> AdminCall<CommitOffsetsRequest> {
+    idempotent(CommitOffsetsRequest { subscription: name.to_string(), positions }, FIRST)
 }
 
 pub(crate) fn delete_subscription(name: &str) -> AdminCall<DeleteSubscriptionRequest> {
@@ -182,12 +182,12 @@ pub struct Subscription {
     /// Its name.
     pub name: String,
     /// The committed offsets by topic and partition. Deleted topics are omitted.
-    pub positions: Vec<(String, PartitionNumber, CommittedPosition)>,
+    pub positions: Vec<(String, PartitionNumber, CommittedOffset)>,
 }
 
 impl Subscription {
     /// The committed offsets by topic and partition: the field `positions`.
-    pub fn committed_offsets(&self) -> &[(String, PartitionNumber, CommittedPosition)] {
+    pub fn committed_offsets(&self) -> &[(String, PartitionNumber, CommittedOffset)] {
         &self.positions
     }
 }
@@ -251,7 +251,7 @@ pub(crate) fn reset_position(partition: &PartitionMetadata, offset: Offset) -> P
 pub(crate) fn named_offsets(
     name: &str,
     topics: &MetadataReply,
-    positions: Vec<CommittedPosition>,
+    positions: Vec<CommittedOffset>,
 ) -> Subscription {
     let places: BTreeMap<RaftGroupId, (&str, usize)> = topics
         .topics
@@ -260,7 +260,7 @@ pub(crate) fn named_offsets(
             topic.partitions.iter().enumerate().map(|(number, one)| (one.group, (&topic.name[..], number)))
         })
         .collect();
-    let named = |position: CommittedPosition| {
+    let named = |position: CommittedOffset| {
         let &(topic, number) = places.get(&position.group)?;
         Some((topic.to_string(), PartitionNumber(number as u32), position))
     };

@@ -15,9 +15,9 @@ use flumen_wire::node::{
     FEATURE_TRANSACTIONS, Skip,
 };
 use flumen_wire::{
-    Acks, Body, FrameHeader, FrameKind, HelloReply, HelloRequest, Leader, Led, ProduceReply, ProduceRequest,
-    Push, Request, Role, VERSION_FOLLOWING, decode_push_end, decode_reply, encode_opening,
-    encode_produce_header, encode_request, leader_told,
+    Acks, Body, FrameHeader, FrameKind, HelloReply, HelloRequest, Leader, LeaderUpdates, ProduceReply,
+    ProduceRequest, Push, Request, Role, VERSION_FOLLOWING, decode_leader_hint, decode_push_end,
+    decode_reply, encode_opening, encode_produce_header, encode_request,
 };
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -96,8 +96,6 @@ pub struct Connection {
     gap_frames: Vec<(u32, GapFrame)>,
     /// Only with TLS or a login. The bytes in `outgoing` then pass through it.
     channel: Option<Box<Channel>>,
-    /// Responses to [`Connection::send_node`] that have not been taken yet.
-    node_replies: Vec<(u32, Bytes)>,
     has_served: bool,
 }
 
@@ -227,7 +225,6 @@ impl Connection {
             is_throttled: false,
             gap_frames: Vec::new(),
             channel: None,
-            node_replies: Vec::new(),
             has_served: false,
         })
     }
@@ -278,28 +275,6 @@ impl Connection {
             self.pending.push_back(Pending { correlation, kind: R::KIND.number() });
         }
         Ok(correlation)
-    }
-
-    /// Like [`Connection::send`], for the kinds in `flumen_wire::node`, which change between releases. The
-    /// response is no [`Event`]: call [`Connection::take_node_reply`] after [`Connection::next_event`].
-    #[doc(hidden)]
-    pub fn send_node<R: node::Request>(&mut self, request: &R) -> Result<u32> {
-        let correlation = self.next_correlation();
-        node::encode_request(correlation, request, self.outgoing.pack())?;
-        self.last_correlation = correlation;
-        self.pending.push_back(Pending { correlation, kind: R::KIND.number() });
-        Ok(correlation)
-    }
-
-    /// The body of the response to [`Connection::send_node`], once it has arrived.
-    #[doc(hidden)]
-    pub fn take_node_reply(&mut self, correlation: u32) -> Option<Bytes> {
-        let at = self.node_replies.iter().position(|(of, _)| *of == correlation)?;
-        Some(self.node_replies.swap_remove(at).1)
-    }
-
-    pub(crate) fn take_node_replies(&mut self) -> Vec<(u32, Bytes)> {
-        std::mem::take(&mut self.node_replies)
     }
 
     /// Queues a batch and returns its correlation id. [`Acks::None`] gets no response.
@@ -421,37 +396,33 @@ impl Connection {
         }
         match FrameKind::of_number(header.kind()) {
             Some((FrameKind::Hello, Role::Reply)) => self.hello_reply(&body),
+            Some((FrameKind::Authenticate, Role::Reply)) if handle == HELLO_CORRELATION => {
+                self.login_reply(&body)
+            }
             Some((kind, Role::Reply)) => self.reply(kind, header, body).map(Some),
             Some((FrameKind::Push, Role::Push)) => Ok(Some(Event::Push { handle, push: Push::get(&body)? })),
             Some((FrameKind::PushEnd, Role::Push)) => {
-                self.led.extend(leader_told(&body));
+                self.led.extend(decode_leader_hint(&body));
                 Ok(Some(Event::PushEnd { handle, error: decode_push_end(&body)? }))
             }
             _ => self.handle_internal_frame(header, body),
         }
     }
 
-    /// Handles the frames for which [`Event`] has no variant.
+    /// Handles the pushes for which [`Event`] has no variant.
     fn handle_internal_frame(&mut self, header: &FrameHeader, body: Bytes) -> Result<Option<Event>> {
         let correlation = header.correlation();
-        match node::FrameKind::of_number(header.kind()) {
-            Some((node::FrameKind::Led, Role::Push)) => {
-                let leaders = Led::get(&body)?.leaders;
+        match FrameKind::of_number(header.kind()) {
+            Some((FrameKind::LeaderUpdates, Role::Push)) => {
+                let leaders = LeaderUpdates::get(&body)?.leaders;
                 self.is_throttled |= leaders.is_empty();
                 self.led.extend(leaders);
             }
-            Some((node::FrameKind::Skip, Role::Push)) if self.reports_gaps() => {
+            Some((FrameKind::Skip, Role::Push)) if self.reports_gaps() => {
                 self.gap_frames.push((correlation, GapFrame::Skip(Skip::get(&body)?.offset)));
             }
-            Some((node::FrameKind::Compacted, Role::Push)) if self.reports_gaps() => {
+            Some((FrameKind::Compacted, Role::Push)) if self.reports_gaps() => {
                 self.gap_frames.push((correlation, GapFrame::Compacted(Compacted::get(&body)?.log_start)));
-            }
-            Some((node::FrameKind::Authenticate, Role::Reply)) if correlation == HELLO_CORRELATION => {
-                return self.login_reply(&body);
-            }
-            Some((kind, Role::Reply)) => {
-                self.take_pending(kind.number(), correlation)?;
-                self.node_replies.push((correlation, body));
             }
             _ => return Err(protocol_violation(format!("unexpected frame kind {:#06x}", header.kind()))),
         }
@@ -483,7 +454,7 @@ impl Connection {
     fn send_login(&mut self, request: &AuthenticateRequest) {
         let channel = self.channel.as_mut().expect("only a connection with a channel logs in");
         let mut frame = BytesMut::new();
-        match node::encode_request(HELLO_CORRELATION, request, &mut frame) {
+        match encode_request(HELLO_CORRELATION, request, &mut frame) {
             Ok(()) => channel.send(&[IoSlice::new(&frame)]),
             Err(error) => channel.failure = Some(Error::new(Code::AuthenticationFailed, error.message)),
         }
@@ -510,7 +481,7 @@ impl Connection {
         if self.hello.is_none()
             || !expected.is_some_and(|one| one.correlation == correlation && one.kind == kind)
         {
-            let name = node::FrameKind::of_number(kind).map_or("request", |(kind, _)| kind.name());
+            let name = FrameKind::of_number(kind).map_or("request", |(kind, _)| kind.name());
             return Err(protocol_violation(format!("out-of-order response to {name} {correlation}")));
         }
         self.has_served = true;
@@ -520,7 +491,7 @@ impl Connection {
     fn reply(&mut self, kind: FrameKind, header: &FrameHeader, body: Bytes) -> Result<Event> {
         let correlation = header.correlation();
         self.take_pending(kind.number(), correlation)?;
-        self.led.extend(leader_told(&body));
+        self.led.extend(decode_leader_hint(&body));
         if kind == FrameKind::Produce {
             let result = decode_reply::<ProduceRequest>(&body);
             return Ok(Event::Appended { correlation, result });
@@ -530,9 +501,7 @@ impl Connection {
 }
 
 fn is_login_frame(header: &FrameHeader) -> bool {
-    [node::FrameKind::Hello, node::FrameKind::Authenticate]
-        .map(node::FrameKind::reply_number)
-        .contains(&header.kind())
+    [FrameKind::Hello, FrameKind::Authenticate].map(FrameKind::reply_number).contains(&header.kind())
         && matches!(header.correlation(), HELLO_CORRELATION | u32::MAX)
 }
 

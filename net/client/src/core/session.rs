@@ -313,7 +313,7 @@ impl Session {
     }
 
     /// Starts a call to the transaction coordinator; `CallCompleted` follows.
-    pub(crate) fn call_transaction_coordinator<R: node::Request + Send + 'static>(
+    pub(crate) fn call_transaction_coordinator<R: Request + Send + 'static>(
         &mut self,
         request: R,
         now: Moment,
@@ -325,7 +325,7 @@ impl Session {
                     "the node does not support transactions; upgrade all nodes",
                 ));
             }
-            connection.send_node(&request)
+            connection.send(&request)
         };
         self.resume();
         self.calls.add(send, Route::Shard(ShardId(0)), OnLoss::Retry, now, &self.settings)
@@ -334,7 +334,7 @@ impl Session {
     /// Starts a call that the leader of a queue's partition knows only with a feature; `CallCompleted` follows.
     pub(crate) fn call_with_feature(
         &mut self,
-        request: impl node::Request + Send + 'static,
+        request: impl Request + Send + 'static,
         feature: u64,
         (topic, raft_group): (&str, RaftGroupId),
         now: Moment,
@@ -344,7 +344,7 @@ impl Session {
             if connection.hello().is_none_or(|hello| hello.features & feature == 0) {
                 return Err(Error::new(Code::Unsupported, "the node does not know this request; upgrade it"));
             }
-            connection.send_node(&request)
+            connection.send(&request)
         };
         let route = Route::Leader { topic: topic.to_owned(), raft_group };
         self.calls.add(send, route, OnLoss::Retry, now, &self.settings)
@@ -583,9 +583,6 @@ impl Session {
         let led = connection.take_led();
         let gaps = connection.take_gap_frames();
         let is_throttled = std::mem::take(&mut connection.is_throttled);
-        for (correlation, body) in connection.take_node_replies() {
-            self.reply(place, correlation, body, now);
-        }
         self.is_throttled |= is_throttled;
         self.notices.extend(gaps.into_iter().map(|(handle, frame)| Notice::Gap { handle, frame }));
         if self.routes.update_leaders(&led) {

@@ -23,7 +23,9 @@ use confirmation::{Confirmation, Handover};
 use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::node::FEATURE_CONFIRMED_STARTS;
-use flumen_wire::{LentRecords, SettleRequest, Settlement, TakeReply, TakeRequest, Verdict};
+use flumen_wire::{
+    AcknowledgeRequest, AcknowledgeType, Acknowledgement, AcquireReply, AcquireRequest, AcquiredRecords,
+};
 use isolation::Isolation;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -124,7 +126,7 @@ struct Scratch {
     /// Each partition's leader, position in the rotation and Raft group.
     leaders: Vec<(Endpoint, usize, RaftGroupId)>,
     raft_groups: Vec<RaftGroupId>,
-    ranges: Vec<LentRecords>,
+    ranges: Vec<AcquiredRecords>,
     records: VecDeque<Record>,
 }
 
@@ -269,10 +271,10 @@ impl WorkerEngine {
         }
         let buffered = self.acquired.iter().flatten().filter(|one| one.confirmation.allows_renewal());
         let records = buffered.chain([started]).map(|one| (one.raft_group, one.record.offset)).collect();
-        for (group, settlements) in coalesce_ranges(records, Verdict::Renew) {
+        for (group, settlements) in coalesce_ranges(records, AcknowledgeType::Renew) {
             if let Some(leader) = self.session.routes().endpoint(group) {
                 self.session.send_once(
-                    &SettleRequest { group, worker: self.worker, settlements },
+                    &AcknowledgeRequest { group, worker: self.worker, settlements },
                     leader,
                     now,
                 );
@@ -416,7 +418,7 @@ impl WorkerEngine {
     }
 
     fn send_request(&mut self, place: Endpoint, raft_groups: impl Iterator<Item = RaftGroupId>, now: Moment) {
-        let mut request = TakeRequest {
+        let mut request = AcquireRequest {
             groups: std::mem::take(&mut self.scratch.raft_groups),
             worker: self.worker,
             records_max: self.settings.records_max,
@@ -475,7 +477,7 @@ impl WorkerEngine {
         let confirming = self
             .acquired
             .pop_front_if(|first| first.as_ref().is_ok_and(|first| first.confirmation.awaits_response(now)));
-        for (raft_group, settlements) in coalesce_ranges(self.buffered(), Verdict::Return) {
+        for (raft_group, settlements) in coalesce_ranges(self.buffered(), AcknowledgeType::Return) {
             // The leader releases the records of a lost connection by itself.
             let call = self.call_leader(raft_group, settlements, OnLoss::Fail, now);
             self.returning.insert(call, raft_group);
@@ -490,13 +492,13 @@ impl WorkerEngine {
     fn call_leader(
         &mut self,
         raft_group: RaftGroupId,
-        settlements: Vec<Settlement>,
+        settlements: Vec<Acknowledgement>,
         on_loss: OnLoss,
         now: Moment,
     ) -> CallId {
         let route = Route::Leader { topic: self.queue.to_string(), raft_group };
         self.session.call(
-            SettleRequest { group: raft_group, worker: self.worker, settlements },
+            AcknowledgeRequest { group: raft_group, worker: self.worker, settlements },
             route,
             on_loss,
             now,
@@ -531,7 +533,7 @@ impl WorkerEngine {
     /// Decodes a response and buffers its records.
     fn unpack(&mut self, body: &Bytes, place: Endpoint, now: Moment) -> Result<()> {
         let after_code = body.slice(size_of::<u16>()..);
-        let reply = TakeReply::decode_reusing(&after_code, std::mem::take(&mut self.scratch.ranges))?;
+        let reply = AcquireReply::decode_reusing(&after_code, std::mem::take(&mut self.scratch.ranges))?;
         let raft_group = reply.group;
         let alone = reply.lent.first().filter(|range| range.deliveries > ALONE_AFTER);
         // A node before release 0.1.4 counts every delivery, and would confirm a job that another worker has finished.
@@ -550,7 +552,7 @@ impl WorkerEngine {
     /// Buffers the acquired records among those in a response's batches.
     fn buffer_records(
         &mut self,
-        reply: TakeReply,
+        reply: AcquireReply,
         confirmation: Confirmation,
         history: Option<History>,
     ) -> Result<()> {
@@ -655,16 +657,16 @@ impl Engine for WorkerEngine {
 /// Merges records into contiguous offset ranges with the same verdict, by partition.
 pub(crate) fn coalesce_ranges(
     mut records: Vec<(RaftGroupId, Offset)>,
-    verdict: Verdict,
-) -> BTreeMap<RaftGroupId, Vec<Settlement>> {
+    verdict: AcknowledgeType,
+) -> BTreeMap<RaftGroupId, Vec<Acknowledgement>> {
     records.sort_unstable();
     records.dedup();
-    let mut by_raft_group: BTreeMap<RaftGroupId, Vec<Settlement>> = BTreeMap::new();
+    let mut by_raft_group: BTreeMap<RaftGroupId, Vec<Acknowledgement>> = BTreeMap::new();
     for (raft_group, first) in records {
         let ranges = by_raft_group.entry(raft_group).or_default();
         match ranges.last_mut().filter(|last| last.end == first) {
             Some(last) => last.end = first.plus(1),
-            None => ranges.push(Settlement { first, end: first.plus(1), verdict }),
+            None => ranges.push(Acknowledgement { first, end: first.plus(1), verdict }),
         }
     }
     by_raft_group

@@ -10,7 +10,7 @@ use crate::core::worker::{AcquiredRecord, CLOSE_LINGER, WorkerEngine, WorkerSett
 use crate::settings::random;
 use crate::sibling_registry;
 use flumen_model::{Error, Offset, PartitionNumber, Result};
-use flumen_wire::Verdict;
+use flumen_wire::AcknowledgeType;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
@@ -125,12 +125,12 @@ impl Worker {
         outcome: Outcome,
     ) -> Result<()> {
         let verdict = match outcome {
-            Outcome::Accept => Verdict::Accept,
-            Outcome::Release(after) => {
-                Verdict::Release(after.map(|after| u32::try_from(after.as_millis()).unwrap_or(u32::MAX - 1)))
-            }
-            Outcome::Reject => Verdict::Reject,
-            Outcome::PutBack => Verdict::Return,
+            Outcome::Accept => AcknowledgeType::Accept,
+            Outcome::Release(after) => AcknowledgeType::Release(
+                after.map(|after| u32::try_from(after.as_millis()).unwrap_or(u32::MAX - 1)),
+            ),
+            Outcome::Reject => AcknowledgeType::Reject,
+            Outcome::PutBack => AcknowledgeType::Return,
         };
         self.reactor.update(|engines, now| engines.acknowledger.acknowledge(partition, offset, verdict, now))
     }

@@ -110,11 +110,6 @@ impl Admin {
         Ok(self.call(trim).await?.log_start)
     }
 
-    /// An earlier name of [`Admin::delete_records`].
-    pub async fn trim(&self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
-        self.delete_records(topic, partition, before).await
-    }
-
     /// Looks up the offset for a timestamp, or a partition's start or end. `None` if no record is at or after
     /// the timestamp.
     pub async fn offset(&self, topic: &str, partition: u32, of: OffsetOf) -> Result<Option<Offset>> {
@@ -134,11 +129,6 @@ impl Admin {
         Ok(admin::named_offsets(name, &topics, positions))
     }
 
-    /// An earlier name of [`Admin::committed_offsets`].
-    pub async fn describe_subscription(&self, name: &str) -> Result<Subscription> {
-        self.committed_offsets(name).await
-    }
-
     /// Resets a subscription's committed offsets in all partitions of a topic to a timestamp, the start or
     /// the end. Subscribers resume there at their next start. A partition with no record at or after the
     /// timestamp is reset to its end.
@@ -154,11 +144,6 @@ impl Admin {
             positions.extend(found.map(|offset| admin::reset_position(partition, offset)));
         }
         self.call(admin::commit_offsets(name, positions)).await.map(drop)
-    }
-
-    /// An earlier name of [`Admin::reset_offsets`].
-    pub async fn reset_subscription(&self, name: &str, topic: &str, to: OffsetOf) -> Result<()> {
-        self.reset_offsets(name, topic, to).await
     }
 
     /// Deletes a subscription and its committed offsets.

@@ -57,11 +57,6 @@ impl Client {
         Client { target: Target::plaintext(servers), settings }
     }
 
-    /// An earlier name of [`Client::with_bootstrap_servers`].
-    pub fn of_servers(servers: Servers, settings: Settings) -> Client {
-        Client::with_bootstrap_servers(servers, settings)
-    }
-
     /// Uses TLS and a login for all connections of the producers, subscribers and other handles that are
     /// created afterwards.
     pub fn with_security(mut self, security: Security) -> Client {
@@ -114,11 +109,6 @@ impl Client {
     pub fn consumer_group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
         let engine = SubscriberEngine::member(self.settings.clone(), (name, member_id()), topics, &settings)?;
         Subscriber::new(&self.target, engine)
-    }
-
-    /// An earlier name of [`Client::consumer_group`].
-    pub fn group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
-        self.consumer_group(name, topics, settings)
     }
 
     /// Creates a worker for a queue, which is a topic with the setting `queue=true`.

@@ -146,11 +146,6 @@ impl Subscriber {
         self.owner.0.lock().engine.trouble()
     }
 
-    /// An earlier name of [`Subscriber::connection_error`].
-    pub fn trouble(&mut self) -> Option<Error> {
-        self.connection_error()
-    }
-
     /// The position, the next offset to read, of each partition for which it is known.
     pub fn positions(&self) -> Vec<(Arc<str>, PartitionNumber, Offset)> {
         self.owner.0.lock().engine.positions()

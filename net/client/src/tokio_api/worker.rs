@@ -13,7 +13,7 @@ use crate::target::Target;
 use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
 use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, RaftGroupId, Result};
-use flumen_wire::{Settlement, Verdict};
+use flumen_wire::{AcknowledgeType, Acknowledgement};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::hash::{BuildHasher, RandomState};
@@ -107,11 +107,6 @@ impl Job {
     pub fn is_suspect(&self) -> bool {
         self.deliveries > ALONE_AFTER && self.history.is_none_or(|history| history.was_abandoned)
     }
-
-    /// An earlier name of [`Job::delivery_count`].
-    pub fn deliveries(&self) -> u8 {
-        self.delivery_count()
-    }
 }
 
 impl Deref for Job {
@@ -153,22 +148,12 @@ impl Worker {
         poll_fn(|context| self.poll_next(context)).await.map(Job::new)
     }
 
-    /// An earlier name of [`Worker::acquire`].
-    pub async fn next(&mut self) -> Result<Job> {
-        self.acquire().await
-    }
-
     /// Acquires the next record and all that arrived with it. Cancel-safe: dropping the future loses no
     /// record.
     pub async fn acquire_batch(&mut self) -> Result<Vec<Job>> {
         let first = self.acquire().await?;
         let others = self.owner.0.lock().engine.drain_ready();
         Ok([first].into_iter().chain(others.into_iter().map(Job::new)).collect())
-    }
-
-    /// An earlier name of [`Worker::acquire_batch`].
-    pub async fn next_all(&mut self) -> Result<Vec<Job>> {
-        self.acquire_batch().await
     }
 
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<AcquiredRecord>> {
@@ -190,7 +175,7 @@ impl Worker {
     /// # Errors
     /// [`Code::NotAcquired`] if the lock has expired and another worker has acquired the record.
     pub async fn accept(&self, job: Job) -> Result<()> {
-        self.acknowledge(&[job], Verdict::Accept).await
+        self.acknowledge(&[job], AcknowledgeType::Accept).await
     }
 
     /// Like [`Worker::accept`] for many records, with one request per partition.
@@ -199,7 +184,7 @@ impl Worker {
     /// See [`Worker::accept`]. No record of the failing partition is then accepted, and all of them are
     /// redelivered.
     pub async fn accept_all(&self, jobs: Vec<Job>) -> Result<()> {
-        self.acknowledge(&jobs, Verdict::Accept).await
+        self.acknowledge(&jobs, AcknowledgeType::Accept).await
     }
 
     /// Releases a record for redelivery after the given delay, or after the queue's own delay.
@@ -208,7 +193,7 @@ impl Worker {
     /// See [`Worker::accept`].
     pub async fn release(&self, job: Job, after: Option<Duration>) -> Result<()> {
         let after = after.map(|after| u32::try_from(after.as_millis()).unwrap_or(u32::MAX - 1));
-        self.acknowledge(&[job], Verdict::Release(after)).await
+        self.acknowledge(&[job], AcknowledgeType::Release(after)).await
     }
 
     /// Rejects a record that can never be processed. It is moved to the dead-letter topic, `dlq.` followed by
@@ -217,7 +202,7 @@ impl Worker {
     /// # Errors
     /// See [`Worker::accept`].
     pub async fn reject(&self, job: Job) -> Result<()> {
-        self.acknowledge(&[job], Verdict::Reject).await
+        self.acknowledge(&[job], AcknowledgeType::Reject).await
     }
 
     /// Returns a record that was not processed. It is available again at once, and this delivery does not
@@ -226,7 +211,7 @@ impl Worker {
     /// # Errors
     /// See [`Worker::accept`].
     pub async fn put_back(&self, job: Job) -> Result<()> {
-        self.acknowledge(&[job], Verdict::Return).await
+        self.acknowledge(&[job], AcknowledgeType::Return).await
     }
 
     /// Closes the worker. Acquired records that the application has not fetched are returned immediately,
@@ -239,7 +224,7 @@ impl Worker {
         };
         let _ = tokio::time::timeout(CLOSE_LINGER, linger).await;
         let unseen = self.owner.0.update(|engine, _, _| engine.drain_all());
-        for (raft_group, acknowledgements) in coalesce_ranges(unseen, Verdict::Return) {
+        for (raft_group, acknowledgements) in coalesce_ranges(unseen, AcknowledgeType::Return) {
             // If this fails, closing the connection releases the records too.
             let _ = self.call(raft_group, acknowledgements).await;
         }
@@ -250,10 +235,12 @@ impl Worker {
     pub fn start_acknowledging(
         &self,
         job: Job,
-        verdict: Verdict,
+        verdict: AcknowledgeType,
     ) -> impl Future<Output = Result<()>> + use<> {
-        let response = self
-            .call(job.raft_group, vec![Settlement { first: job.offset, end: job.offset.plus(1), verdict }]);
+        let response = self.call(
+            job.raft_group,
+            vec![Acknowledgement { first: job.offset, end: job.offset.plus(1), verdict }],
+        );
         async move {
             let result = response.await.map_err(|error| explain(&job.topic, error));
             // Its lock is renewed until here.
@@ -272,7 +259,7 @@ impl Worker {
     fn call(
         &self,
         raft_group: RaftGroupId,
-        ranges: Vec<Settlement>,
+        ranges: Vec<Acknowledgement>,
     ) -> impl Future<Output = Result<()>> + use<> {
         let (caller, result) = oneshot::channel();
         self.acknowledger.0.update(|engine, callers, now| {
@@ -281,7 +268,7 @@ impl Worker {
         async { result.await.unwrap_or_else(|_| Err(closed())) }
     }
 
-    async fn acknowledge(&self, jobs: &[Job], verdict: Verdict) -> Result<()> {
+    async fn acknowledge(&self, jobs: &[Job], verdict: AcknowledgeType) -> Result<()> {
         let places = jobs.iter().map(|job| (job.raft_group, job.record.offset));
         let mut result = Ok(());
         for (raft_group, acknowledgements) in coalesce_ranges(places.collect(), verdict) {

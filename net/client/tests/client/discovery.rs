@@ -4,7 +4,7 @@ use crate::subscriber::{assert_silent, fill, node, read_values, world};
 use crate::world::World;
 use flumen_client::core::subscriber::SubscriberEngine;
 use flumen_client::model::{Offset, PartitionNumber};
-use flumen_client::wire::Position;
+use flumen_client::wire::OffsetCommit;
 use flumen_client::{Settings, Start, SubscriberSettings};
 use flumen_wire::node::FEATURE_SKIP;
 
@@ -46,7 +46,7 @@ fn an_added_partition_is_read_once_its_leader_knows_it() {
 fn a_partition_without_a_committed_offset_is_read_from_its_start_if_its_topic_has_one() {
     let mut node = node(2, 3);
     let group = node.topics["t"].1[0];
-    let committed = Position { group, offset: Offset(3), leader_epoch: 3, metadata: String::new() };
+    let committed = OffsetCommit { group, offset: Offset(3), leader_epoch: 3, metadata: String::new() };
     node.positions.insert("s".into(), [(group, committed)].into());
     let mut world = world(from_the_end(Some("s")), node, 1);
     assert_eq!(read_values(&mut world, 3), [0, 1, 2]);

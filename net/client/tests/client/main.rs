@@ -5,7 +5,6 @@
 #![allow(clippy::unwrap_used)]
 
 mod assignment;
-mod compatibility;
 mod discovery;
 mod golden;
 mod loopback;

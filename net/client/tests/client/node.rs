@@ -283,22 +283,22 @@ impl Node {
                 group.log_start = group.log_start.max(request.before_offset);
                 reply!(TrimRequest, TrimReply { log_start: group.log_start });
             }
-            AnyRequest::CommitPositions(request) => {
+            AnyRequest::CommitOffsets(request) => {
                 let kept = self.positions.entry(request.subscription).or_default();
                 kept.extend(request.positions.into_iter().map(|position| (position.group, position)));
-                reply!(CommitPositionsRequest, Empty);
+                reply!(CommitOffsetsRequest, Empty);
             }
-            AnyRequest::FetchPositions(request) => {
+            AnyRequest::FetchOffsets(request) => {
                 let kept = self.positions.get(&request.subscription);
                 let kept = kept.ok_or_else(|| Error::new(Code::UnknownGroup, "no such subscription"))?;
-                let positions = kept.values().cloned().map(|position| CommittedPosition {
+                let positions = kept.values().cloned().map(|position| CommittedOffset {
                     group: position.group,
                     offset: position.offset,
                     leader_epoch: position.leader_epoch,
                     commit_time: UnixMillis(1),
                     metadata: position.metadata,
                 });
-                reply!(FetchPositionsRequest, FetchPositionsReply { positions: positions.collect() });
+                reply!(FetchOffsetsRequest, FetchOffsetsReply { positions: positions.collect() });
             }
             AnyRequest::ListSubscriptions(_) => {
                 let names = self.positions.keys().cloned().collect();

@@ -8,7 +8,8 @@ use flumen_model::{Code, Error, UnixMillis};
 use flumen_tls::issue::Authority;
 use flumen_tls::rustls::{ServerConfig, ServerConnection};
 use flumen_tls::{NodeTls, Pem};
-use flumen_wire::node::{self, AuthenticateReply, AuthenticateRequest, FEATURE_SECURITY, FrameKind};
+use flumen_wire::FrameKind;
+use flumen_wire::node::{self, AuthenticateReply, AuthenticateRequest, FEATURE_SECURITY};
 use flumen_wire::{Body, FRAME_HEADER_BYTES, Next, Opening, frame, read_opening};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -103,7 +104,7 @@ impl SecureServer {
         let refusal = self.listener().plaintext_refusal;
         if let Some(code) = refusal {
             let mut out = BytesMut::new();
-            node::encode_refusal(FrameKind::Hello, 0, &Error::new(code, "refused"), None, &mut out);
+            flumen_wire::encode_refusal(FrameKind::Hello, 0, &Error::new(code, "refused"), None, &mut out);
             stream.write_all(&out)?;
             return stream.read_to_end(&mut Vec::new()).map(drop);
         }
@@ -125,7 +126,7 @@ impl SecureServer {
             let _ = tls.reader().read_to_end(&mut plaintext);
             session.received.extend_from_slice(&plaintext);
             if is_open && let Err(error) = self.respond(&mut session) {
-                node::encode_refusal(FrameKind::Hello, u32::MAX, &error, None, &mut session.peer.out);
+                flumen_wire::encode_refusal(FrameKind::Hello, u32::MAX, &error, None, &mut session.peer.out);
                 is_open = false;
             }
             tls.writer().write_all(&session.peer.out.split())?;
@@ -149,7 +150,7 @@ impl SecureServer {
             let frame = session.received.split_to(frame_bytes).freeze();
             if header.kind() == FrameKind::Authenticate.number() {
                 let reply = self.log_in(&AuthenticateRequest::get(&frame.slice(FRAME_HEADER_BYTES..))?)?;
-                node::encode_reply::<AuthenticateRequest>(
+                flumen_wire::encode_reply::<AuthenticateRequest>(
                     header.correlation(),
                     &reply,
                     &mut session.peer.out,

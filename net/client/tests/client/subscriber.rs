@@ -7,7 +7,7 @@ use flumen_client::core::session::Engine;
 use flumen_client::core::subscriber::{Read, SubscriberEngine};
 use flumen_client::model::batch::BatchView;
 use flumen_client::model::{Code, Error, Offset, PartitionNumber, UnixMillis};
-use flumen_client::wire::Position;
+use flumen_client::wire::OffsetCommit;
 use flumen_client::{OutOfRange, Record, Settings, Start, SubscriberSettings};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -319,7 +319,7 @@ fn a_commit_after_an_unresolved_seek_times_out() {
 fn a_committed_offset_overrides_the_start_setting() {
     let mut node = node(1, 20);
     let group = node.topics["t"].1[0];
-    let position = Position { group, offset: Offset(13), leader_epoch: 0, metadata: String::new() };
+    let position = OffsetCommit { group, offset: Offset(13), leader_epoch: 0, metadata: String::new() };
     node.positions.entry("s".to_string()).or_default().insert(group, position);
     let settings = SubscriberSettings {
         name: Some("s".to_string()),

@@ -159,7 +159,7 @@ impl NodeSample {
         let mut shard = ShardSample::default();
         let mut next = Some(0);
         while let Some(from) = next {
-            let page = connection.call_node(&ActivityRequest { from })?;
+            let page = connection.call(&ActivityRequest { from })?;
             // A later release may have further kinds of entries.
             for entry in
                 page.entries.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok())

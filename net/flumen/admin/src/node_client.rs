@@ -12,7 +12,8 @@ use flumen_model::node::topic::check_not_reserved;
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
 use flumen_wire::{
     DescribeRequest, FrameKind, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf,
-    PartitionDescription, PartitionMetadata, ReplicasRequest, Request, TopicMetadata, VERSION_ORDERS, node,
+    PartitionDescription, PartitionMetadata, ReplicasRequest, Request, TopicMetadata,
+    VERSION_ADMIN_OPERATIONS, node,
 };
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant};
@@ -128,7 +129,7 @@ impl NodeClient {
     pub fn call_if_supported<R: Request>(&mut self, request: &R) -> Result<Option<R::Reply>> {
         let timeout = self.retry_timeout;
         let connection = self.latest_protocol()?;
-        (connection.hello().version >= VERSION_ORDERS)
+        (connection.hello().version >= VERSION_ADMIN_OPERATIONS)
             .then(|| with_retries(timeout, || connection.call(request)))
             .transpose()
     }
@@ -139,16 +140,16 @@ impl NodeClient {
     }
 
     /// Sends a request of a kind that is newer than release 0.1.0 to shard 0.
-    pub fn call_node<R: node::Request>(&mut self, request: &R) -> Result<R::Reply> {
+    pub fn call_node<R: Request>(&mut self, request: &R) -> Result<R::Reply> {
         self.require(node::FEATURE_SECURITY)?;
         let timeout = self.retry_timeout;
         let connection = self.latest_protocol()?;
-        with_retries(timeout, || connection.call_node(request))
+        with_retries(timeout, || connection.call(request))
     }
 
     /// Like [`NodeClient::call_node`], without a further connection and its login.
-    pub fn call_on_first<R: node::Request>(&mut self, request: &R) -> Result<R::Reply> {
-        self.connections.get_mut(&ShardId(0)).expect("it was opened first").call_node(request)
+    pub fn call_on_first<R: Request>(&mut self, request: &R) -> Result<R::Reply> {
+        self.connections.get_mut(&ShardId(0)).expect("it was opened first").call(request)
     }
 
     /// Fails if the node's release lacks a feature bit.

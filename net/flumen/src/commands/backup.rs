@@ -186,7 +186,7 @@ impl BackupSource for RemoteSource {
         let began = self.wait_until_due();
         let CopyCompactedReply { cleaned, horizon, up_to, stored_bytes, copy } =
             self.with_retries(|connection| {
-                let reply = connection.call_node(&CopyCompactedRequest { raft_group, from, to })?;
+                let reply = connection.call(&CopyCompactedRequest { raft_group, from, to })?;
                 let rest = CopyRequest { group: raft_group, from: Some(from), to, position: 0 };
                 Ok(CopyCompactedReply { copy: join_pieces(connection, &rest, reply.copy)?, ..reply })
             })?;
@@ -197,7 +197,7 @@ impl BackupSource for RemoteSource {
         let request = CopySnapshotsRequest { hold_ms, raft_groups: raft_groups.to_vec() };
         let rest = CopyRequest { group: RaftGroupId::METADATA, from: None, to: Offset(0), position: 0 };
         let copy = self.with_retries(|connection| {
-            let first = is_current(connection).then(|| connection.call_node(&request));
+            let first = is_current(connection).then(|| connection.call(&request));
             first.map(|first| join_pieces(connection, &rest, first?)).transpose()
         })?;
         Ok(Snapshots::get(&copy.ok_or_else(too_old)?.piece)?.snapshots)
@@ -205,9 +205,8 @@ impl BackupSource for RemoteSource {
 
     async fn hold_records(&mut self, run: u64, partitions: Vec<(RaftGroupId, Offset)>) -> Result<Vec<Space>> {
         let request = HoldRecordsRequest { run, partitions };
-        let reply = self.try_call(|connection| {
-            is_current(connection).then(|| connection.call_node(&request)).transpose()
-        })?;
+        let reply = self
+            .try_call(|connection| is_current(connection).then(|| connection.call(&request)).transpose())?;
         Ok(reply
             .ok_or_else(too_old)?
             .low_disks
@@ -217,11 +216,11 @@ impl BackupSource for RemoteSource {
     }
 
     async fn hold_markers(&mut self, timeout_ms: u64) -> Result<u64> {
-        Ok(self.with_retries(|connection| connection.call_node(&HoldMarkersRequest { timeout_ms }))?.token)
+        Ok(self.with_retries(|connection| connection.call(&HoldMarkersRequest { timeout_ms }))?.token)
     }
 
     async fn release_markers(&mut self, token: u64) -> Result<bool> {
-        Ok(self.with_retries(|connection| connection.call_node(&ReleaseMarkersRequest { token }))?.has_lasted)
+        Ok(self.with_retries(|connection| connection.call(&ReleaseMarkersRequest { token }))?.has_lasted)
     }
 
     fn is_local_only(&self) -> bool {

@@ -350,7 +350,7 @@ fn an_async_worker_gets_no_other_job_while_it_holds_one_that_may_crash_it() {
         let suspect = worker.acquire().await.unwrap();
         assert!(tokio::time::timeout(BRIEFLY.unwrap(), worker.acquire()).await.is_err());
         // The worker must wake a caller that is already waiting.
-        let accepted = worker.start_acknowledging(suspect, flumen_wire::Verdict::Accept);
+        let accepted = worker.start_acknowledging(suspect, flumen_wire::AcknowledgeType::Accept);
         let (next, accepted) =
             tokio::join!(tokio::time::timeout(Duration::from_secs(20), worker.acquire()), accepted);
         accepted.and(next.unwrap()).unwrap();

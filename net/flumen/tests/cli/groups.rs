@@ -87,7 +87,7 @@ fn records_deleted_before_they_were_consumed_count_as_lag_nowhere() {
 /// The description of a group in which no list is empty.
 pub(crate) fn describe_with_member(node: &Node, topic: &str) -> serde_json::Value {
     let client = Client::new(&node.addr.to_string(), Settings::default());
-    let mut member = client.group("described", &[topic], GroupSettings::default()).unwrap();
+    let mut member = client.consumer_group("described", &[topic], GroupSettings::default()).unwrap();
     until("the member has its partitions", || {
         member.next(Some(POLL)).unwrap();
         !member.positions().is_empty()
@@ -135,7 +135,7 @@ fn describe_shows_the_state_and_the_assignments_in_each_protocol() {
     }
     let settings = Settings { client_id: "app".to_owned(), ..Settings::default() };
     let client = Client::new(&node.addr.to_string(), settings);
-    let mut member = client.group("native", &["orders"], GroupSettings::default()).unwrap();
+    let mut member = client.consumer_group("native", &["orders"], GroupSettings::default()).unwrap();
     until("the member has its partitions", || {
         member.next(Some(POLL)).unwrap();
         member.positions().len() == 3

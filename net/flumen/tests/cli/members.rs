@@ -14,7 +14,7 @@ const MOMENT: Duration = Duration::from_millis(5);
 
 fn member(node: &Node, auto_commit: bool) -> Subscriber {
     let client = Client::new(&node.addr.to_string(), Settings { seed: 1, ..Settings::default() });
-    client.group("g", &["t"], GroupSettings { auto_commit, ..GroupSettings::default() }).unwrap()
+    client.consumer_group("g", &["t"], GroupSettings { auto_commit, ..GroupSettings::default() }).unwrap()
 }
 
 fn number(value: &[u8]) -> u32 {
@@ -85,7 +85,7 @@ fn an_unprocessed_record_goes_to_the_next_member() {
     runtime.block_on(async {
         let client = flumen_client::Client::new(&node.addr.to_string(), Settings::default());
         client.ping().await.unwrap();
-        let mut first = client.group("g", &["t"], GroupSettings::default()).unwrap();
+        let mut first = client.consumer_group("g", &["t"], GroupSettings::default()).unwrap();
         assert_eq!((&mut first).take(1).count().await, 1);
         // It processes the record for longer than the commit interval, and then fails.
         tokio::time::sleep(Duration::from_millis(2500)).await;
@@ -159,7 +159,7 @@ fn an_unreachable_address_is_reported_and_fails_a_ping() {
     assert!(client.ping().is_err());
     let mut subscriber = client.subscriber(SubscriberSettings::default()).unwrap();
     subscriber.add_topic("t");
-    until("it says so", || next(&mut subscriber).is_none() && subscriber.trouble().is_some());
+    until("it says so", || next(&mut subscriber).is_none() && subscriber.connection_error().is_some());
     assert_ne!(Settings::default().seed, Settings::default().seed);
 }
 

@@ -114,7 +114,7 @@ fn ten_times_the_disk_goes_through_a_queue_whose_workers_keep_up() {
                     }
                 }
                 while done < acked {
-                    let jobs = worker.next_all().await.unwrap();
+                    let jobs = worker.acquire_batch().await.unwrap();
                     assert!(jobs.iter().map(|job| job.offset.0).eq((done..).take(jobs.len())), "from {done}");
                     done += jobs.len() as u64;
                     worker.accept_all(jobs).await.unwrap();
@@ -187,7 +187,7 @@ fn a_busy_worker_releases_unstarted_records_without_using_a_delivery_attempt() {
         let long = busy.next().await.unwrap();
         for _ in 0..3 {
             let job = tokio::time::timeout(Duration::from_secs(20), idle.next()).await.unwrap().unwrap();
-            assert_eq!(job.deliveries(), 1);
+            assert_eq!(job.delivery_count(), 1);
             idle.accept(job).await.unwrap();
         }
         busy.accept(long).await.unwrap();

@@ -8,7 +8,7 @@ use flumen_client::core::connection::Event;
 use flumen_client::{NewRecord, ProducerSettings, Settings};
 use flumen_io::rng::Rng;
 use flumen_model::{Code, Error, Offset, ShardId};
-use flumen_wire::{CommitPositionsRequest, Position, decode_reply};
+use flumen_wire::{CommitOffsetsRequest, OffsetCommit, decode_reply};
 use rustix::fs::{FallocateFlags, fallocate};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -210,18 +210,18 @@ fn commit_for_two_turns(node: &Node) {
     while turns(node) < before + 2 {
         for _ in 0..64 {
             count += 1;
-            let position = Position {
+            let position = OffsetCommit {
                 group: topic.partitions[0].group,
                 offset: Offset(count % 100),
                 leader_epoch: 0,
                 metadata: "x".repeat(4000),
             };
-            let commit = CommitPositionsRequest { subscription: "often".into(), positions: vec![position] };
+            let commit = CommitOffsetsRequest { subscription: "often".into(), positions: vec![position] };
             connection.send(&commit).unwrap();
         }
         while connection.in_flight() > 0 {
             let Event::Reply { body, .. } = connection.recv().unwrap() else { panic!("not a reply") };
-            decode_reply::<CommitPositionsRequest>(&body).unwrap();
+            decode_reply::<CommitOffsetsRequest>(&body).unwrap();
         }
     }
 }

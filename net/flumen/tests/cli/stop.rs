@@ -84,7 +84,7 @@ fn read(mut subscriber: Subscriber, load: &Load) {
     let mut next: Vec<u64> = (0..PARTITIONS).collect();
     while load.is_running() || load.read.load(Ordering::Relaxed) < load.acked.load(Ordering::Acquire) {
         let record = subscriber.next(Some(Duration::from_millis(50))).unwrap();
-        load.disconnected.fetch_or(subscriber.trouble().is_some(), Ordering::Relaxed);
+        load.disconnected.fetch_or(subscriber.connection_error().is_some(), Ordering::Relaxed);
         let Some(record) = record else { continue };
         let next = &mut next[record.partition.0 as usize];
         assert_eq!(

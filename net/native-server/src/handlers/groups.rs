@@ -124,7 +124,7 @@ pub(crate) async fn fetch_offsets<B: IoBackend>(
     let position = |CommittedOffset { topic, partition, committed: position }| {
         let topic =
             view.topic_by_id(topic).filter(|topic| context.may_describe(topic.name.as_str(), false))?;
-        Some(CommittedPosition {
+        Some(CommittedOffset {
             group: topic.partition(partition)?.raft_group,
             offset: position.offset,
             leader_epoch: u32::try_from(position.leader_epoch).unwrap_or(0),

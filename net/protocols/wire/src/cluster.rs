@@ -8,13 +8,13 @@ use flumen_model::{NodeId, Result, ShardId};
 
 message! {
     /// Requests an admin operation.
-    struct OrderRequest {
+    struct AdminOperationRequest {
         /// The operation.
         order: AdminOperation,
     }
 
     /// The controller has accepted the operation.
-    struct OrderReply {
+    struct AdminOperationReply {
         /// The cluster's progress.
         progress: ReassignmentProgress,
     }

@@ -2,12 +2,10 @@
 //! this crate is violated.
 
 use crate::frame::{self, FRAME_HEADER_BYTES, Next};
+use crate::kind::{AnyRequest, FrameKind, KINDS, echo_reply};
 use crate::message::Body;
-use crate::node::{
-    AnyProduceHead, AnyRequest, Compacted, FrameKind, KINDS, Skip, echo_reply,
-    encode_conditional_produce_header,
-};
-use crate::{Led, Opening, Push, decode_push_end, read_opening};
+use crate::node::{AnyProduceHead, Compacted, Skip, encode_conditional_produce_header};
+use crate::{LeaderUpdates, Opening, Push, decode_push_end, read_opening};
 use bytes::{Bytes, BytesMut};
 use flumen_model::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
 
@@ -53,7 +51,7 @@ pub fn reply(data: &[u8]) {
     match kind {
         FrameKind::Push => drop(Push::get(&body)),
         FrameKind::PushEnd => drop(decode_push_end(&body)),
-        FrameKind::Led => round_trip::<Led>(&body),
+        FrameKind::LeaderUpdates => round_trip::<LeaderUpdates>(&body),
         FrameKind::Skip => round_trip::<Skip>(&body),
         FrameKind::Compacted => round_trip::<Compacted>(&body),
         kind => {
@@ -74,17 +72,10 @@ fn round_trip<B: Body>(body: &Bytes) {
 
 fn pick(data: &[u8]) -> Option<(FrameKind, Bytes)> {
     let (&first, body) = data.split_first()?;
-    Some((kinds().nth(usize::from(first) % KINDS.len())?, Bytes::copy_from_slice(body)))
+    Some((KINDS[usize::from(first) % KINDS.len()].kind, Bytes::copy_from_slice(body)))
 }
 
 /// The first byte of an input that picks `kind`.
 pub fn selector(kind: FrameKind) -> u8 {
-    kinds().position(|other| other == kind).expect("every kind has a row") as u8
-}
-
-/// The kinds of release 0.1.0 come first, so that new kinds do not change the meaning of their corpus.
-fn kinds() -> impl Iterator<Item = FrameKind> {
-    let is_released = |kind: &FrameKind| crate::FrameKind::of_number(kind.number()).is_some();
-    let all = || KINDS.iter().map(|row| row.kind);
-    all().filter(is_released).chain(all().filter(move |kind| !is_released(kind)))
+    KINDS.iter().position(|row| row.kind == kind).expect("every kind has a row") as u8
 }

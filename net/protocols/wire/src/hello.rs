@@ -14,7 +14,7 @@ pub const VERSION_FOLLOWING: u16 = 2;
 /// The first version with queues.
 pub const VERSION_QUEUES: u16 = 3;
 /// The first version with admin operations.
-pub const VERSION_ORDERS: u16 = 4;
+pub const VERSION_ADMIN_OPERATIONS: u16 = 4;
 /// The client id that a node accepts even while it waits for a majority of its cluster.
 pub const RECOVERY_CLIENT_ID: &str = "flumen-recover";
 /// The feature bits that [`HelloRequest::new`] requests: none.

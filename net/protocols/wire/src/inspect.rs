@@ -8,7 +8,7 @@ use zerocopy::little_endian::U16;
 /// The health of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
-pub enum GroupState {
+pub enum PartitionState {
     /// Readable and writable.
     Healthy = 0,
     /// Acked data is corrupt. The partition is read-only up to the corruption.
@@ -17,11 +17,11 @@ pub enum GroupState {
     Full = 2,
 }
 
-fn group_state(wire: u8) -> Result<GroupState> {
+fn group_state(wire: u8) -> Result<PartitionState> {
     match wire {
-        0 => Ok(GroupState::Healthy),
-        1 => Ok(GroupState::Damaged),
-        2 => Ok(GroupState::Full),
+        0 => Ok(PartitionState::Healthy),
+        1 => Ok(PartitionState::Damaged),
+        2 => Ok(PartitionState::Full),
         other => Err(malformed(format!("partition state {other} is unknown in this protocol version"))),
     }
 }
@@ -36,7 +36,7 @@ fn code(wire: U16) -> Result<Option<Code>> {
 }
 
 number! {
-    GroupState = u8, |own: &GroupState| *own as u8, group_state;
+    PartitionState = u8, |own: &PartitionState| *own as u8, group_state;
     Option<Code> = U16, |own: &Option<Code>| U16::new(own.map_or(0, |code| code as u16)), code;
 }
 
@@ -50,11 +50,11 @@ message! {
     /// The state of the requested partitions.
     struct DescribeReply {
         /// One entry per partition, in request order.
-        groups: Vec<GroupDescription>,
+        groups: Vec<PartitionDescription>,
     }
 
     /// The state of a partition. On error, all other fields except `group` are zero.
-    struct GroupDescription {
+    struct PartitionDescription {
         /// The partition's Raft group.
         group: RaftGroupId,
         /// The error, if the partition cannot be described here.
@@ -70,7 +70,7 @@ message! {
         /// The leader epoch.
         leader_epoch: u32,
         /// The partition's health.
-        state: GroupState,
+        state: PartitionState,
         /// The first corrupt offset.
         damaged_from: Option<Offset>,
     }

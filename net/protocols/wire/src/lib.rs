@@ -3,7 +3,6 @@
 //! untrusted length field determines the size of an allocation.
 #![forbid(unsafe_code)]
 
-mod aliases;
 mod assignments;
 mod backup;
 mod cluster;
@@ -39,7 +38,6 @@ mod tiering;
 mod topics;
 mod transactions;
 
-pub use aliases::*;
 pub use cluster::*;
 pub use fetch::*;
 pub use frame::{FRAME_HEADER_BYTES, FrameHeader, Next};
@@ -53,7 +51,7 @@ pub use opening::{Opening, PREFACE, encode_opening, read_opening};
 pub use positions::*;
 pub use produce::*;
 pub use queue::*;
-pub use reply::{decode_reply, encode_error, encode_refusal, encode_reply, leader_told};
+pub use reply::{decode_leader_hint, decode_reply, encode_error, encode_refusal, encode_reply};
 pub use routes::*;
 pub use subscribe::*;
 pub use topics::*;

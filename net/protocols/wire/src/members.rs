@@ -1,7 +1,7 @@
 //! Messages for consumer group members, for readers of a subscription (who do not share partitions), and for
 //! backups. Since protocol version 4.
 
-use crate::Position;
+use crate::OffsetCommit;
 use crate::message::message;
 use bytes::Bytes;
 use flumen_model::{Offset, PartitionNumber, RaftGroupId, TopicId};
@@ -50,7 +50,7 @@ message! {
         /// The member epoch.
         epoch: i32,
         /// The offsets to commit.
-        positions: Vec<Position>,
+        positions: Vec<OffsetCommit>,
     }
     /// Requests the consumers of a subscription name.
     struct ReadersRequest {

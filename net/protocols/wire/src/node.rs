@@ -1,12 +1,10 @@
-//! The table of frame kinds that the node dispatches on, and the feature bits that it supports. Both grow
-//! with each release, so the client crate does not re-export this module, and its compatibility guarantee
-//! does not cover it.
+//! The messages that only Flumen's own tools and clients send, and the node's feature bits. Both change with
+//! each release, so the client crate does not re-export this module.
 
-use crate::kind::{REPLY_BIT, kinds};
 use crate::message::message;
 use crate::*;
-use bytes::{Bytes, BytesMut};
-use flumen_model::{Error, Offset, RaftGroupId, Result};
+use bytes::BytesMut;
+use flumen_model::{Offset, RaftGroupId};
 
 pub use crate::assignments::*;
 pub use crate::backup::*;
@@ -54,7 +52,7 @@ pub const FEATURE_JOB_SCANS: u64 = 8192;
 pub const FEATURE_TERM_IDS: u64 = 16384;
 /// The feature bit of a node that knows PreviewRetention.
 pub const FEATURE_RETENTION_PREVIEW: u64 = 32768;
-/// The feature bit of a node that knows DescribeDelivery and ReleaseJobs, and forwards Take and Settle in version 1.
+/// The feature bit of a node that knows DescribeDelivery and ReleaseJobs, and forwards Acquire and Acknowledge in version 1.
 pub const FEATURE_WORKERS: u64 = 65536;
 /// The feature bit with which a worker promises to send ConfirmStart before it starts a record that is delivered alone.
 pub const FEATURE_CONFIRMED_STARTS: u64 = 131_072;
@@ -82,134 +80,8 @@ pub const FEATURES: u64 = FEATURE_SKIP
 /// Whether a connection's features allow a kind that its version lacks. A client that reaches only one node
 /// uses version 1, in which that node forwards its requests.
 pub fn is_allowed_by_feature(kind: u16, features: u64) -> bool {
-    let is_for_workers = kind == FrameKind::Take.number() || kind == FrameKind::Settle.number();
+    let is_for_workers = kind == FrameKind::Acquire.number() || kind == FrameKind::Acknowledge.number();
     is_for_workers && features & FEATURE_WORKERS != 0
-}
-
-kinds! {
-    requests {
-        /// One step of a SASL login.
-        Authenticate = 33, AuthenticateRequest => AuthenticateReply, Answered, Any, since 1;
-        /// Lists the users and super users.
-        ListUsers = 34, ListUsersRequest => ListUsersReply, Answered, Any, since 1;
-        /// Creates a user, or replaces its credentials.
-        AlterUser = 35, AlterUserRequest => Empty, Answered, Any, since 1;
-        /// Deletes a user, and returns the ACLs that were deleted with it.
-        DeleteUser = 36, DeleteUserRequest => AclsReply, Answered, Any, since 1;
-        /// Grants or revokes the super user status.
-        SetSuperUser = 37, SetSuperUserRequest => Empty, Answered, Any, since 1;
-        /// Lists ACLs.
-        ListAcls = 38, ListAclsRequest => AclsReply, Answered, Any, since 1;
-        /// Creates ACLs.
-        CreateAcls = 39, CreateAclsRequest => Empty, Answered, Any, since 1;
-        /// Deletes ACLs, and returns them.
-        DeleteAcls = 40, DeleteAclsRequest => AclsReply, Answered, Any, since 1;
-        /// Lists the quotas.
-        ListQuotas = 41, ListQuotasRequest => ListQuotasReply, Answered, Any, since 1;
-        /// Sets or removes quotas.
-        AlterQuota = 42, AlterQuotaRequest => Empty, Answered, Any, since 1;
-        /// Sets the security mode.
-        SetSecurityMode = 43, SetSecurityModeRequest => Empty, Answered, Any, since 1;
-        /// Returns the node's security status.
-        SecurityStatus = 44, SecurityStatusRequest => SecurityStatusReply, Answered, Any, since 1;
-        /// Starts a copy of a compacted partition's records, for a backup.
-        CopyCompacted = 45, CopyCompactedRequest => CopyCompactedReply, Answered, First, since 4;
-        /// Starts the compaction of partitions.
-        Compact = 49, CompactRequest => CompactReply, Answered, Any, since 1;
-        /// Returns the state of compaction on each replica.
-        DescribeCompaction = 50, DescribeCompactionRequest => DescribeCompactionReply, Answered, Any, since 1;
-        /// Starts a transactional producer.
-        InitTransactions = 51, InitTransactionsRequest => ProducerEpochReply, Answered, Any, since 1;
-        /// Adds partitions to a transaction.
-        AddToTransaction = 52, AddToTransactionRequest => Empty, Answered, Any, since 1;
-        /// Commits or aborts a transaction.
-        EndTransaction = 53, EndTransactionRequest => ProducerEpochReply, Answered, Any, since 1;
-        /// Lists transactional ids.
-        ListTransactions = 54, ListTransactionsRequest => ListTransactionsReply, Answered, Any, since 1;
-        /// Describes a transactional id.
-        DescribeTransaction = 55, DescribeTransactionRequest => DescribeTransactionReply, Answered, Any, since 1;
-        /// Aborts a transaction for an operator.
-        AbortTransaction = 56, AbortTransactionRequest => Empty, Answered, Any, since 1;
-        /// Holds back transaction markers for a backup.
-        HoldMarkers = 57, HoldMarkersRequest => HoldMarkersReply, Answered, Any, since 1;
-        /// Ends a hold on markers.
-        ReleaseMarkers = 58, ReleaseMarkersRequest => ReleaseMarkersReply, Answered, Any, since 1;
-        /// Returns a shard's load, and the traffic of its topics and clients.
-        Activity = 59, ActivityRequest => ActivityReply, Answered, Any, since 1;
-        /// Changes live settings.
-        ChangeSettings = 60, ChangeSettingsRequest => Empty, Answered, Any, since 1;
-        /// Returns the status and the ISR of partitions.
-        DescribeHealth = 61, DescribeHealthRequest => DescribeHealthReply, Answered, Any, since 1;
-        /// Returns the topics that are assigned to a consumer group's members.
-        AssignedTopics = 62, AssignedTopicsRequest => AssignedTopicsReply, Answered, First, since 1;
-        /// Starts a copy of several snapshots, for a backup.
-        CopySnapshots = 63, CopySnapshotsRequest => CopyReply, Answered, First, since 4;
-        /// Defers the deletion and compaction of records for a backup.
-        HoldRecords = 64, HoldRecordsRequest => HoldRecordsReply, Answered, First, since 4;
-        /// Checks a right of the connection's user.
-        CheckRight = 65, CheckRightRequest => Empty, Answered, Any, since 1;
-        /// Describes or changes mirrors.
-        Mirror = 66, MirrorRequest => MirrorReply, Answered, First, since 1;
-        /// Describes or changes tiered storage.
-        Tiering = 67, TieringRequest => TieringReply, Answered, First, since 1;
-        /// Returns the status of queues, with their blocked and scheduled jobs.
-        CountJobs = 68, CountJobsRequest => CountJobsReply, Answered, Any, since 1;
-        /// Returns a group's state, members and assignments.
-        DescribeMembers = 69, DescribeMembersRequest => DescribeMembersReply, Answered, First, since 1;
-        /// Returns the gaps in the offsets of partitions.
-        DescribeGaps = 70, DescribeGapsRequest => DescribeGapsReply, Answered, Any, since 1;
-        /// Lists or cancels the jobs of a queue's partition.
-        ScanJobs = 71, ScanJobsRequest => ScanJobsReply, Answered, Any, since 1;
-        /// Returns what a `retention.bytes` would delete.
-        PreviewRetention = 72, PreviewRetentionRequest => PreviewRetentionReply, Answered, Any, since 1;
-        /// Returns how a job's last delivery ended.
-        DescribeDelivery = 73, DescribeDeliveryRequest => DescribeDeliveryReply, Answered, Any, since 1;
-        /// Releases the jobs of unreachable Kafka workers.
-        ReleaseJobs = 74, ReleaseJobsRequest => ReleaseJobsReply, Answered, Any, since 1;
-        /// Confirms the start of a record that is delivered alone.
-        ConfirmStart = 75, ConfirmStartRequest => Empty, Answered, Any, since 1;
-    }
-    pushes {
-        /// A gap in a subscription, only with [`FEATURE_SKIP`]; the correlation is its handle.
-        Skip = 0x4004, since 1;
-        /// A subscription's partition is compacted, only with [`FEATURE_COMPACTED`]; the correlation is its
-        /// handle.
-        Compacted = 0x4005, since 1;
-    }
-}
-
-/// A request of any kind in this table.
-pub trait Request: Body {
-    /// The kind of its frame.
-    const KIND: FrameKind;
-    /// The body of its response.
-    type Reply: Body;
-}
-
-/// As [`crate::encode_request`], for any kind in this table.
-pub fn encode_request<R: Request>(correlation: u32, request: &R, out: &mut BytesMut) -> Result<()> {
-    frame::write(R::KIND.number(), correlation, out, |out| request.put(out))
-}
-
-/// As [`crate::encode_reply`], for any kind in this table.
-pub fn encode_reply<R: Request>(correlation: u32, reply: &R::Reply, out: &mut BytesMut) {
-    reply::write_reply(R::KIND.reply_number(), correlation, reply, out);
-}
-
-/// As [`crate::encode_refusal`], for any kind in this table.
-pub fn encode_refusal(
-    kind: FrameKind,
-    correlation: u32,
-    error: &Error,
-    leader: Option<&Leader>,
-    out: &mut BytesMut,
-) {
-    reply::write_error(kind.reply_number(), correlation, error, leader, out);
-}
-
-/// As [`crate::decode_reply`], for any kind in this table.
-pub fn decode_reply<R: Request>(body: &Bytes) -> Result<R::Reply> {
-    reply::read_reply(body)
 }
 
 message! {
@@ -248,10 +120,12 @@ message! {
     }
 }
 
-/// Appends an empty [`Led`] frame to `out`, which tells a throttled client that the node is alive.
+/// Appends an empty [`LeaderUpdates`] frame to `out`, which tells a throttled client that the node is alive.
 pub fn encode_keepalive(out: &mut BytesMut) {
-    frame::write(FrameKind::Led.number(), 0, out, |out| Led { leaders: Vec::new() }.put(out))
-        .expect("an empty list fits a frame");
+    frame::write(FrameKind::LeaderUpdates.number(), 0, out, |out| {
+        LeaderUpdates { leaders: Vec::new() }.put(out)
+    })
+    .expect("an empty list fits a frame");
 }
 
 /// Appends a [`Skip`] frame to `out`.

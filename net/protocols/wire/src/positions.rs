@@ -5,15 +5,15 @@ use flumen_model::{Offset, RaftGroupId, UnixMillis};
 
 message! {
     /// Commits offsets for a subscription. Partitions that are not listed keep theirs.
-    struct CommitPositionsRequest {
+    struct CommitOffsetsRequest {
         /// The subscription's name.
         subscription: String,
         /// One offset per partition.
-        positions: Vec<Position>,
+        positions: Vec<OffsetCommit>,
     }
 
     /// An offset to commit for one partition.
-    struct Position {
+    struct OffsetCommit {
         /// The partition's Raft group.
         group: RaftGroupId,
         /// The next offset to read.
@@ -25,19 +25,19 @@ message! {
     }
 
     /// Requests a subscription's committed offsets.
-    struct FetchPositionsRequest {
+    struct FetchOffsetsRequest {
         /// The subscription's name.
         subscription: String,
     }
 
     /// A subscription's committed offsets.
-    struct FetchPositionsReply {
+    struct FetchOffsetsReply {
         /// One entry per partition that has a committed offset.
-        positions: Vec<CommittedPosition>,
+        positions: Vec<CommittedOffset>,
     }
 
     /// A committed offset.
-    struct CommittedPosition {
+    struct CommittedOffset {
         /// The partition's Raft group.
         group: RaftGroupId,
         /// The next offset to read.

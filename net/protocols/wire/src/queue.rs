@@ -9,7 +9,7 @@ use flumen_model::{Code, Offset, RaftGroupId, Result, UnixMillis};
 
 message! {
     /// Acquires queue records, which are then locked for this worker.
-    struct TakeRequest {
+    struct AcquireRequest {
         /// Partitions led by one shard, in the order in which to try them.
         groups: Vec<RaftGroupId>,
         /// The worker id, a random number chosen by the client.
@@ -23,7 +23,7 @@ message! {
     }
 
     /// A range of acquired records.
-    struct LentRecords {
+    struct AcquiredRecords {
         /// The first offset.
         first: Offset,
         /// The end offset, exclusive.
@@ -33,23 +33,23 @@ message! {
     }
 
     /// Acknowledges records atomically.
-    struct SettleRequest {
+    struct AcknowledgeRequest {
         /// The partition's Raft group.
         group: RaftGroupId,
         /// The worker that holds the records.
         worker: u64,
         /// The acknowledgements.
-        settlements: Vec<Settlement>,
+        settlements: Vec<Acknowledgement>,
     }
 
     /// An acknowledgement of consecutive records.
-    struct Settlement {
+    struct Acknowledgement {
         /// The first offset.
         first: Offset,
         /// The end offset, exclusive.
         end: Offset,
         /// The acknowledgement type.
-        verdict: Verdict,
+        verdict: AcknowledgeType,
     }
 
     /// Requests the status of queues.
@@ -89,7 +89,7 @@ message! {
 
 /// The type of an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AcknowledgeType {
     /// The record was processed, and is never redelivered.
     Accept,
     /// Redeliver the record after this many milliseconds, or after the queue's default delay.
@@ -105,30 +105,30 @@ pub enum Verdict {
 /// The wire value of a release with the queue's default delay.
 const DEFAULT_RELEASE_DELAY: u32 = u32::MAX;
 
-impl Field for Verdict {
+impl Field for AcknowledgeType {
     const BYTES_MIN: usize = 1;
 
     fn put(&self, out: &mut BytesMut) {
         let (number, after) = match self {
-            Verdict::Accept => (1, None),
-            Verdict::Release(after) => (2, Some(after.unwrap_or(DEFAULT_RELEASE_DELAY))),
-            Verdict::Reject => (3, None),
-            Verdict::Renew => (4, None),
-            Verdict::Return => (5, None),
+            AcknowledgeType::Accept => (1, None),
+            AcknowledgeType::Release(after) => (2, Some(after.unwrap_or(DEFAULT_RELEASE_DELAY))),
+            AcknowledgeType::Reject => (3, None),
+            AcknowledgeType::Renew => (4, None),
+            AcknowledgeType::Return => (5, None),
         };
         out.put_u8(number);
         after.into_iter().for_each(|after| out.put_u32_le(after));
     }
 
-    fn get(reader: &mut Reader<'_>) -> Result<Verdict> {
+    fn get(reader: &mut Reader<'_>) -> Result<AcknowledgeType> {
         Ok(match reader.read::<u8>()? {
-            1 => Verdict::Accept,
-            2 => {
-                Verdict::Release(Some(reader.read::<u32>()?).filter(|after| *after != DEFAULT_RELEASE_DELAY))
-            }
-            3 => Verdict::Reject,
-            4 => Verdict::Renew,
-            5 => Verdict::Return,
+            1 => AcknowledgeType::Accept,
+            2 => AcknowledgeType::Release(
+                Some(reader.read::<u32>()?).filter(|after| *after != DEFAULT_RELEASE_DELAY),
+            ),
+            3 => AcknowledgeType::Reject,
+            4 => AcknowledgeType::Renew,
+            5 => AcknowledgeType::Return,
             other => return Err(malformed(format!("an acknowledgement type must be 1 to 5, not {other}"))),
         })
     }
@@ -136,37 +136,37 @@ impl Field for Verdict {
 
 /// The records that a worker has acquired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TakeReply {
+pub struct AcquireReply {
     /// The Raft group of the records' partition; 0 if the wait timed out.
     pub group: RaftGroupId,
     /// The acquired ranges, in offset order.
-    pub lent: Vec<LentRecords>,
+    pub lent: Vec<AcquiredRecords>,
     /// Whole batches that contain the acquired records, and possibly others.
     pub batches: Bytes,
 }
 
-impl Body for TakeReply {
+impl Body for AcquireReply {
     fn put(&self, out: &mut BytesMut) {
         self.group.put(out);
         self.lent.put(out);
         out.put_slice(&self.batches);
     }
 
-    fn get(body: &Bytes) -> Result<TakeReply> {
-        TakeReply::decode_reusing(body, Vec::new())
+    fn get(body: &Bytes) -> Result<AcquireReply> {
+        AcquireReply::decode_reusing(body, Vec::new())
     }
 }
 
-impl TakeReply {
+impl AcquireReply {
     /// As [`Body::get`], with the memory of an earlier reply's ranges.
-    pub fn decode_reusing(body: &Bytes, mut lent: Vec<LentRecords>) -> Result<TakeReply> {
+    pub fn decode_reusing(body: &Bytes, mut lent: Vec<AcquiredRecords>) -> Result<AcquireReply> {
         let mut reader = Reader::new(body);
         let group = reader.read()?;
         lent.clear();
         for _ in 0..reader.read::<u32>()? {
             lent.push(reader.read()?);
         }
-        Ok(TakeReply { group, lent, batches: reader.tail() })
+        Ok(AcquireReply { group, lent, batches: reader.tail() })
     }
 }
 
@@ -175,10 +175,10 @@ impl TakeReply {
 ///
 /// # Panics
 /// When the batches exceed the frame limit. The server bounds what a request acquires.
-pub fn encode_take_reply_header(
+pub fn encode_acquire_reply_header(
     correlation: u32,
     group: RaftGroupId,
-    lent: &Vec<LentRecords>,
+    lent: &Vec<AcquiredRecords>,
     batches_bytes: usize,
     out: &mut BytesMut,
 ) {
@@ -186,7 +186,7 @@ pub fn encode_take_reply_header(
     body.put_u16_le(0);
     group.put(&mut body);
     lent.put(&mut body);
-    let header = FrameHeader::new(FrameKind::Take.reply_number(), correlation, body.len() + batches_bytes);
+    let header = FrameHeader::new(FrameKind::Acquire.reply_number(), correlation, body.len() + batches_bytes);
     out.put_slice(zerocopy::IntoBytes::as_bytes(&header));
     out.put_slice(&body);
 }

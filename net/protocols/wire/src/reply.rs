@@ -54,7 +54,7 @@ pub fn decode_reply<R: Request>(body: &Bytes) -> Result<R::Reply> {
     read_reply(body)
 }
 
-pub(crate) fn write_reply(number: u16, correlation: u32, reply: &impl Body, out: &mut BytesMut) {
+fn write_reply(number: u16, correlation: u32, reply: &impl Body, out: &mut BytesMut) {
     let written = frame::write(number, correlation, out, |out| {
         out.put_u16_le(OK);
         reply.put(out);
@@ -64,18 +64,12 @@ pub(crate) fn write_reply(number: u16, correlation: u32, reply: &impl Body, out:
     }
 }
 
-pub(crate) fn write_error(
-    number: u16,
-    correlation: u32,
-    error: &Error,
-    leader: Option<&Leader>,
-    out: &mut BytesMut,
-) {
+fn write_error(number: u16, correlation: u32, error: &Error, leader: Option<&Leader>, out: &mut BytesMut) {
     frame::write(number, correlation, out, |out| put_error(error, leader, out))
         .expect("an error message is truncated to fit");
 }
 
-pub(crate) fn read_reply<B: Body>(body: &Bytes) -> Result<B> {
+fn read_reply<B: Body>(body: &Bytes) -> Result<B> {
     let mut reader = Reader::new(body);
     match u16::get(&mut reader)? {
         OK => B::get(&reader.tail()),
@@ -84,7 +78,7 @@ pub(crate) fn read_reply<B: Body>(body: &Bytes) -> Result<B> {
 }
 
 /// The leader hint in the body of an error reply or of a subscription's end, if there is one.
-pub fn leader_told(body: &Bytes) -> Option<Leader> {
+pub fn decode_leader_hint(body: &Bytes) -> Option<Leader> {
     let mut reader = Reader::new(body);
     let code = u16::get(&mut reader).ok().filter(|code| *code != OK)?;
     get_error(code, &mut reader).ok()?.1

@@ -60,17 +60,17 @@ message! {
     }
 
     /// A push of leader changes.
-    struct Led {
+    struct LeaderUpdates {
         /// The leaders, each newer than the last one sent for its partition.
         leaders: Vec<Leader>,
     }
 }
 
 /// Appends pushes of leader changes to `out`.
-pub fn encode_led(leaders: &[Leader], out: &mut BytesMut) {
+pub fn encode_leader_updates(leaders: &[Leader], out: &mut BytesMut) {
     for some in leaders.chunks(LEADERS_PER_FRAME_MAX) {
-        let led = Led { leaders: some.to_vec() };
-        frame::write(FrameKind::Led.number(), 0, out, |out| Body::put(&led, out))
+        let led = LeaderUpdates { leaders: some.to_vec() };
+        frame::write(FrameKind::LeaderUpdates.number(), 0, out, |out| Body::put(&led, out))
             .expect("a chunk of leaders fits a frame");
     }
 }

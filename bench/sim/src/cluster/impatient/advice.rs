@@ -7,7 +7,7 @@ use flumen_engine::tiering::api::{Operation, PartitionResult, Task};
 use flumen_io::IoBackend;
 use flumen_model::NodeId;
 use flumen_model::cluster::AdminOperation;
-use flumen_wire::OrderRequest;
+use flumen_wire::AdminOperationRequest;
 
 const ROUNDS: usize = 20;
 
@@ -92,11 +92,16 @@ impl Operator {
 
     /// Ends the drain or the removal of a node whose replicas no other node can take.
     async fn end_blocked_reassignments(&self) {
-        let Ok(reply) = self.site.call(&OrderRequest { order: AdminOperation::Look }).await else { return };
+        let Ok(reply) = self.site.call(&AdminOperationRequest { order: AdminOperation::Look }).await else {
+            return;
+        };
         for (NodeId(node), advice) in reply.progress.obstacles {
             self.log(format!("the controller says {advice}"));
             if advice.contains("no other node can take") {
-                self.site.call(&OrderRequest { order: AdminOperation::Undrain(NodeId(node)) }).await.ok();
+                self.site
+                    .call(&AdminOperationRequest { order: AdminOperation::Undrain(NodeId(node)) })
+                    .await
+                    .ok();
             }
         }
     }

@@ -11,7 +11,8 @@ use flumen_model::{NodeId, Offset, ShardId};
 use flumen_simulated_node::StoreFault;
 use flumen_wire::node::ChangeSettingsRequest;
 use flumen_wire::{
-    DeleteTopicRequest, MetadataRequest, OrderRequest, PartitionMetadata, RecoverRequest, TrimRequest,
+    AdminOperationRequest, DeleteTopicRequest, MetadataRequest, PartitionMetadata, RecoverRequest,
+    TrimRequest,
 };
 use std::time::Duration;
 
@@ -126,14 +127,14 @@ impl Operator {
                 let set = vec![(MAINTENANCE.to_owned(), self.rng.coin().to_string())];
                 return self
                     .site
-                    .call_node(&ChangeSettingsRequest { node: Some(id), set, unset: Vec::new() })
+                    .call(&ChangeSettingsRequest { node: Some(id), set, unset: Vec::new() })
                     .await
                     .map(drop);
             }
         };
         self.has_reassigned = true;
         self.log(format!("{order:?}"));
-        self.site.call(&OrderRequest { order }).await.map(drop)
+        self.site.call(&AdminOperationRequest { order }).await.map(drop)
     }
 
     async fn manage_store(&mut self) -> Outcome {

@@ -14,7 +14,7 @@ use flumen_io::mem::{ClusterMachine, Link};
 use flumen_model::cluster::AdminOperation;
 use flumen_model::{NodeId, ShardId};
 use flumen_node::{ClusterConfig, NodeConfig};
-use flumen_wire::{MetadataRequest, OrderRequest, ReplicasRequest};
+use flumen_wire::{AdminOperationRequest, MetadataRequest, ReplicasRequest};
 
 /// The folder that the scheduled backup writes.
 pub(super) struct Backup {
@@ -139,7 +139,7 @@ impl Operator {
         let order = AdminOperation::Move(self.describe(PLAIN, partition).await?.group, vec![(id, None)]);
         self.has_reassigned = true;
         self.site.throttle(false).await?;
-        self.site.call(&OrderRequest { order }).await?;
+        self.site.call(&AdminOperationRequest { order }).await?;
         self.site.backend.sleep(5 * SECOND).await;
         if self.settled_replicas(partition).await? != [id] {
             return Err("the node has no sole replica".to_owned());
@@ -188,7 +188,7 @@ impl Operator {
 
     /// The nodes of a plain partition's replicas. Fails while any reassignment is in progress.
     async fn settled_replicas(&self, partition: u32) -> Result<Vec<NodeId>, String> {
-        let progress = self.site.call(&OrderRequest { order: AdminOperation::Look }).await?.progress;
+        let progress = self.site.call(&AdminOperationRequest { order: AdminOperation::Look }).await?.progress;
         let reply = self.site.call(&ReplicasRequest { topic: PLAIN.to_owned() }).await?;
         match reply.partitions.get(partition as usize) {
             Some(one) if progress.moving.is_empty() && progress.waiting == 0 => {

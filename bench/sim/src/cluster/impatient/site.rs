@@ -117,12 +117,8 @@ impl Site {
         self.attempt(async |mut client| client.request(shard, request).await).await
     }
 
-    pub(crate) async fn call_node<R: node::Request>(&self, request: &R) -> Result<R::Reply, String> {
-        self.attempt(async |mut client| client.request_node(ShardId(0), request).await).await
-    }
-
     pub(super) async fn tiering(&self, operation: Operation) -> Result<Value, String> {
-        let reply = self.call_node(&TieringRequest { json: json!(operation).to_string() }).await?;
+        let reply = self.call(&TieringRequest { json: json!(operation).to_string() }).await?;
         Ok(serde_json::from_str(&reply.json).expect("it is JSON"))
     }
 
@@ -186,7 +182,7 @@ impl Site {
         let key = "limits.catch_up_bytes_per_second".to_owned();
         let (set, unset) =
             if is_on { (Vec::new(), vec![key]) } else { (vec![(key, "64MiB".to_owned())], Vec::new()) };
-        self.call_node(&ChangeSettingsRequest { node: None, set, unset }).await.map(drop)
+        self.call(&ChangeSettingsRequest { node: None, set, unset }).await.map(drop)
     }
 
     /// Offers a record to each node, and returns its offset if one acknowledges it.

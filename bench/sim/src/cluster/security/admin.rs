@@ -18,8 +18,9 @@ use flumen_model::security::{
     ResourceType, ScramCredential, SecurityMode, principal_of,
 };
 use flumen_simulated_node::{ADMIN_PASSWORD, credentials};
+use flumen_wire::Request;
 use flumen_wire::node::{
-    AlterQuotaRequest, AlterUserRequest, CreateAclsRequest, DeleteAclsRequest, DeleteUserRequest, Request,
+    AlterQuotaRequest, AlterUserRequest, CreateAclsRequest, DeleteAclsRequest, DeleteUserRequest,
     SetSecurityModeRequest,
 };
 use flumen_wire::{CreateTopicRequest, MetadataRequest, PartitionMetadata};
@@ -216,7 +217,7 @@ impl Admin {
                 .min()
         };
         while !context.is_over() {
-            let response = self.clients[self.at].request_node(ShardId(0), request).await;
+            let response = self.clients[self.at].request(ShardId(0), request).await;
             let is_ok = matches!(response, Response::Ok(_));
             self.was_retried |= !is_ok || context.backend.now().since(began) > CHANGE_TIMEOUT;
             context.until(CHANGE_TIMEOUT, || done_in().is_some()).await;

@@ -4,7 +4,7 @@
 use super::{Acknowledger, Lock};
 use crate::core::moment::Moment;
 use flumen_model::{Offset, RaftGroupId};
-use flumen_wire::Verdict;
+use flumen_wire::AcknowledgeType;
 use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -64,7 +64,7 @@ impl Acknowledger {
         self.update_tokens(now);
         // An earlier renewal is no substitute: its response may be waiting behind that of a slow accept.
         for ranges in requests(self.held_locks()).into_values() {
-            self.send(&ranges, Verdict::Renew, now);
+            self.send(&ranges, AcknowledgeType::Renew, now);
         }
     }
 
@@ -91,7 +91,7 @@ impl Acknowledger {
         let locks = self.held_locks().chain(self.acknowledging().map(|lock| (lock, Certainty::MayHaveEnded)));
         for ((raft_group, _), ranges) in requests(locks) {
             if self.session.is_late(raft_group, late_after, now) {
-                self.prepare(&ranges, Verdict::Renew);
+                self.prepare(&ranges, AcknowledgeType::Renew);
                 self.session.send_copies(&self.request, raft_group, now);
             }
         }
@@ -101,7 +101,7 @@ impl Acknowledger {
         // One lost lock must not fail the renewal of the others.
         if lock.end > lock.offset.plus(1) {
             for offset in (lock.offset.0..lock.end.0).map(Offset) {
-                self.send(&[Lock { offset, end: offset.plus(1), ..lock }], Verdict::Renew, now);
+                self.send(&[Lock { offset, end: offset.plus(1), ..lock }], AcknowledgeType::Renew, now);
             }
             return;
         }

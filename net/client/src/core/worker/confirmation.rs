@@ -11,9 +11,10 @@ use crate::core::moment::Moment;
 use crate::core::queue_rules::QueueRules;
 use bytes::Bytes;
 use flumen_model::{Offset, RaftGroupId, Result};
+use flumen_wire::decode_reply;
 use flumen_wire::node::{
     ConfirmStartRequest, DescribeDeliveryReply, DescribeDeliveryRequest, FEATURE_CONFIRMED_STARTS,
-    FEATURE_WORKERS, decode_reply,
+    FEATURE_WORKERS,
 };
 use std::time::Duration;
 

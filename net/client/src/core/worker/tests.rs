@@ -31,7 +31,8 @@ fn response(value_sizes: &[usize], deliveries: u8) -> Bytes {
         batches.extend_from_slice(&batch);
     }
     let mut reply = BytesMut::new();
-    let acquired = vec![LentRecords { first: Offset(0), end: Offset(value_sizes.len() as u64), deliveries }];
+    let acquired =
+        vec![AcquiredRecords { first: Offset(0), end: Offset(value_sizes.len() as u64), deliveries }];
     encode_acquire_reply_header(1, RaftGroupId(9), &acquired, batches.len(), &mut reply);
     reply.extend_from_slice(&batches);
     reply.freeze().slice(FRAME_HEADER_BYTES..)

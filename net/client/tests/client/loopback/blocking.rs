@@ -35,8 +35,8 @@ fn an_admin_creates_describes_trims_and_deletes() {
     assert_eq!(ends, [0, 0, 2, 0]);
     assert_eq!(admin.offset("t", 2, OffsetOf::Latest), Ok(Some(Offset(2))));
     assert_eq!(admin.offset("t", 2, OffsetOf::Time(UnixMillis(5000))), Ok(None));
-    assert_eq!(admin.trim("t", 2, Offset(1)), Ok(Offset(1)));
-    assert_eq!(admin.trim("t", 9, Offset(1)).unwrap_err().code, Code::UnknownTopic);
+    assert_eq!(admin.delete_records("t", 2, Offset(1)), Ok(Offset(1)));
+    assert_eq!(admin.delete_records("t", 9, Offset(1)).unwrap_err().code, Code::UnknownTopic);
     assert_eq!(admin.status().unwrap(), ["{\"shard\":0}", "{\"shard\":1}", "{\"shard\":2}"]);
     admin.delete_topic("t").unwrap();
     assert_eq!(admin.topic("t").unwrap_err().code, Code::UnknownTopic);
@@ -47,14 +47,14 @@ fn an_admin_resets_and_deletes_subscriptions() {
     let server = Server::start(Node::new(2).with_topic("t", 2));
     let mut admin = client(&server).admin().unwrap();
     server.node().append("t", 1, &["a".to_string(), "b".to_string()]);
-    admin.reset_subscription("s", "t", OffsetOf::Time(UnixMillis(9999))).unwrap();
+    admin.reset_offsets("s", "t", OffsetOf::Time(UnixMillis(9999))).unwrap();
     assert_eq!(admin.list_subscriptions().unwrap(), ["s"]);
-    let described = admin.describe_subscription("s").unwrap();
+    let described = admin.committed_offsets("s").unwrap();
     let offsets: Vec<_> =
         described.positions.iter().map(|(topic, number, at)| (&topic[..], number.0, at.offset.0)).collect();
     assert_eq!(offsets, [("t", 0, 0), ("t", 1, 2)]);
     admin.delete_subscription("s").unwrap();
-    assert_eq!(admin.describe_subscription("s").unwrap_err().code, Code::UnknownGroup);
+    assert_eq!(admin.committed_offsets("s").unwrap_err().code, Code::UnknownGroup);
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn two() -> (Server, Server, Servers) {
 #[test]
 fn a_blocking_client_fails_over_to_the_next_server() {
     let (one, other, all) = two();
-    let client = blocking::Client::of_servers(all, settings());
+    let client = blocking::Client::with_bootstrap_servers(all, settings());
     let mut producer = client.producer(ProducerSettings::default()).unwrap();
     let mut subscriber = client.subscriber(SubscriberSettings::default()).unwrap();
     subscriber.add_topic("t");
@@ -60,7 +60,7 @@ fn a_blocking_client_fails_over_to_the_next_server() {
 #[tokio::test(flavor = "current_thread")]
 async fn a_tokio_client_fails_over_to_the_next_server() {
     let (one, other, all) = two();
-    let client = Client::of_servers(all, settings());
+    let client = Client::with_bootstrap_servers(all, settings());
     let producer = client.producer(ProducerSettings::default()).unwrap();
     let mut deliveries = Vec::new();
     for number in 0..300 {
@@ -84,7 +84,8 @@ async fn a_tokio_client_fails_over_to_the_next_server() {
 fn a_host_name_may_resolve_to_several_addresses() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let port = server.addr.rsplit_once(':').unwrap().1;
-    let client = blocking::Client::of_servers(servers(&[&format!("localhost:{port}")]), settings());
+    let client =
+        blocking::Client::with_bootstrap_servers(servers(&[&format!("localhost:{port}")]), settings());
     assert_eq!(client.admin().unwrap().list_topics().unwrap().len(), 1);
 }
 
@@ -92,7 +93,7 @@ fn a_host_name_may_resolve_to_several_addresses() {
 fn a_timeout_lists_all_unreachable_servers() {
     let (one, other) = (dead(), dead());
     let settings = Settings { delivery_timeout: Duration::from_secs(2), ..settings() };
-    let client = blocking::Client::of_servers(servers(&[&one, &other]), settings);
+    let client = blocking::Client::with_bootstrap_servers(servers(&[&one, &other]), settings);
     let began = Instant::now();
     let error = client.admin().unwrap().list_topics().unwrap_err();
     assert_eq!(error.code, Code::Timeout);
@@ -110,9 +111,9 @@ fn a_foreign_server_does_not_prevent_failover() {
             let _ = std::io::Write::write_all(&mut stream, b"HTTP/1.1 400 Bad Request\r\n\r\n");
         }
     });
-    let client = blocking::Client::of_servers(servers(&[&foreign, &server.addr]), settings());
+    let client = blocking::Client::with_bootstrap_servers(servers(&[&foreign, &server.addr]), settings());
     assert_eq!(client.admin().unwrap().list_topics().unwrap().len(), 1);
-    let client = blocking::Client::of_servers(servers(&[&foreign]), settings());
+    let client = blocking::Client::with_bootstrap_servers(servers(&[&foreign]), settings());
     assert_ne!(client.admin().unwrap().list_topics().unwrap_err().code, Code::Timeout, "fails immediately");
 }
 
@@ -125,7 +126,7 @@ fn without_request_timeout() -> Settings {
 fn a_blocking_producer_with_a_full_socket_leaves_a_frozen_proxy() {
     let (one, _other, all) = two();
     one.node().version_max = 1;
-    let client = blocking::Client::of_servers(all, without_request_timeout());
+    let client = blocking::Client::with_bootstrap_servers(all, without_request_timeout());
     let mut producer = client.producer(ProducerSettings::default()).unwrap();
     producer.send_and_wait("t", 0, None, None).unwrap();
     let _frozen = one.freeze.lock();
@@ -176,7 +177,7 @@ fn a_listener_that_closes_after_the_hello_may_be_the_kafka_port() {
 #[tokio::test(flavor = "current_thread")]
 async fn a_tokio_producer_continues_a_write_when_its_node_reads_again() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
-    let client = Client::of_servers(servers(&[&server.addr]), without_request_timeout());
+    let client = Client::with_bootstrap_servers(servers(&[&server.addr]), without_request_timeout());
     let unacked =
         ProducerSettings { acks: flumen_client::wire::Acks::None, idempotence: false, ..Default::default() };
     let producer = client.producer(unacked).unwrap();

@@ -26,9 +26,9 @@ async fn an_admin_creates_describes_trims_and_deletes() {
     let (described, offset) = tokio::join!(admin.describe_topic("t"), admin.offset("t", 2, OffsetOf::Latest));
     assert_eq!(described.unwrap().partitions[2].1.log_end, Offset(2));
     assert_eq!(offset, Ok(Some(Offset(2))));
-    assert_eq!(admin.trim("t", 2, Offset(1)).await, Ok(Offset(1)));
-    admin.reset_subscription("s", "t", OffsetOf::Time(UnixMillis(9999))).await.unwrap();
-    assert_eq!(admin.describe_subscription("s").await.unwrap().positions.len(), 4);
+    assert_eq!(admin.delete_records("t", 2, Offset(1)).await, Ok(Offset(1)));
+    admin.reset_offsets("s", "t", OffsetOf::Time(UnixMillis(9999))).await.unwrap();
+    assert_eq!(admin.committed_offsets("s").await.unwrap().positions.len(), 4);
     assert_eq!(admin.list_subscriptions().await.unwrap(), ["s"]);
     admin.delete_subscription("s").await.unwrap();
     assert_eq!(admin.status().await.unwrap().len(), 3);

@@ -14,7 +14,7 @@ use flumen_cli::format::{Destination, Format};
 use flumen_cli::print::OutputFormat;
 use flumen_client::{Client, Job, Servers, Worker, WorkerSettings};
 use flumen_model::{Code, Error, Result};
-use flumen_wire::Verdict;
+use flumen_wire::AcknowledgeType;
 use std::io::{self, Write};
 use std::process::ExitStatus;
 use std::sync::Arc;
@@ -153,7 +153,7 @@ async fn run_all(
                 let (run, status) = ended.expect("running a command does not panic");
                 let (job, next) = jobs.finish(run);
                 admitted = next;
-                let verdict = status.as_ref().map_or(Verdict::Return, |status| verdict_of(&job, *status, worker.is_last_delivery(&job)));
+                let verdict = status.as_ref().map_or(AcknowledgeType::Return, |status| verdict_of(&job, *status, worker.is_last_delivery(&job)));
                 acknowledging.spawn(worker.start_acknowledging(job, verdict));
                 result = result.and(status.map(drop));
             }
@@ -209,16 +209,16 @@ fn input_of(job: &Job, format: &Format) -> Vec<u8> {
 }
 
 /// The acknowledgement for a command's exit code. It also prints a note for a failure.
-fn verdict_of(job: &Job, status: ExitStatus, is_last_delivery: bool) -> Verdict {
+fn verdict_of(job: &Job, status: ExitStatus, is_last_delivery: bool) -> AcknowledgeType {
     match status.code() {
-        Some(0) => Verdict::Accept,
-        Some(REJECT_EXIT_CODE) => Verdict::Reject,
+        Some(0) => AcknowledgeType::Accept,
+        Some(REJECT_EXIT_CODE) => AcknowledgeType::Reject,
         _ => {
             let record = format!("{}/{} {}", job.topic, job.partition, job.offset);
             let deliveries = job.delivery_count();
             let fate = if is_last_delivery { "becomes a dead letter" } else { "will be redelivered" };
             note(format!("note: {record} {fate}; attempt {deliveries} failed with {status}"));
-            Verdict::Release(None)
+            AcknowledgeType::Release(None)
         }
     }
 }

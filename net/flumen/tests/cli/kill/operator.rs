@@ -89,7 +89,7 @@ impl Operator {
             part.trimmed.request(to);
             to
         };
-        let start = self.admin.trim("load", partition as u32, Offset(before)).unwrap();
+        let start = self.admin.delete_records("load", partition as u32, Offset(before)).unwrap();
         assert!(start.0 >= before, "partition {partition} begins at {start} after a trim to {before}");
         ledger.parts()[partition].trimmed.ack(before);
         self.done.trims += 1;

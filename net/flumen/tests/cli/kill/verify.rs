@@ -81,7 +81,7 @@ fn topics(operator: &mut Operator) {
 
 /// Each committed offset is between the last acked and the last requested one.
 fn positions(admin: &mut Admin, ledger: &Ledger, snapshot: &[Snapshot]) {
-    let kept = match admin.describe_subscription(reader::NAME) {
+    let kept = match admin.committed_offsets(reader::NAME) {
         Ok(subscription) => subscription.positions,
         Err(error) if error.code == Code::UnknownGroup => Vec::new(),
         Err(error) => panic!("{error}"),
@@ -123,8 +123,8 @@ fn read_back(
     }
     while open > 0 {
         let record = subscriber.next(Some(STUCK_AFTER)).unwrap();
-        let record =
-            record.unwrap_or_else(|| panic!("{open} partitions are stuck: {:?}", subscriber.trouble()));
+        let record = record
+            .unwrap_or_else(|| panic!("{open} partitions are stuck: {:?}", subscriber.connection_error()));
         let place = (record.topic.to_string(), record.partition.0);
         let end = ends[&place].1;
         // The writers continue, so records after the end are left for the next round.

@@ -198,7 +198,7 @@ fn enforce_waits_for_the_clients_and_nodes_that_it_would_shut_out() {
         &Security::plaintext().with_password("admin", &files.admin_password()),
     );
     let mode = flumen_model::security::SecurityMode::Enforce;
-    let error = admin.call_node(&flumen_wire::node::SetSecurityModeRequest { mode }).unwrap_err();
+    let error = admin.call(&flumen_wire::node::SetSecurityModeRequest { mode }).unwrap_err();
     assert!(error.message.contains("locked out"), "{error}");
     drop((admin, legacy));
 

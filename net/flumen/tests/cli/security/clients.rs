@@ -32,8 +32,8 @@ fn add_user(secured: &SecuredNode, rights: &[(Operation, ResourceType, &str)]) {
         permission: Permission::Allow,
     };
     let mut admin = admin(secured);
-    admin.call_node(&AlterUserRequest { name: "app".to_owned(), credentials, must_be_new: true }).unwrap();
-    admin.call_node(&CreateAclsRequest { acls: rights.iter().map(acl).collect() }).unwrap();
+    admin.call(&AlterUserRequest { name: "app".to_owned(), credentials, must_be_new: true }).unwrap();
+    admin.call(&CreateAclsRequest { acls: rights.iter().map(acl).collect() }).unwrap();
 }
 
 /// Writes client settings for `app`, as a user would by hand.
@@ -166,7 +166,7 @@ fn a_running_consumer_exits_when_its_user_is_deleted() {
     let mut consumer =
         crate::common::ChildGuard(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     std::io::Read::read_exact(consumer.0.stdout.as_mut().unwrap(), &mut [0; 2]).unwrap();
-    admin(&secured).call_node(&DeleteUserRequest { name: "app".to_owned() }).unwrap();
+    admin(&secured).call(&DeleteUserRequest { name: "app".to_owned() }).unwrap();
     until("the consumer exits", || consumer.0.try_wait().unwrap().is_some());
     assert_eq!(consumer.0.wait().unwrap().code(), Some(77));
 }

@@ -328,7 +328,7 @@ fn a_worker_gets_an_error_for_an_oversized_record_and_then_the_next_one() {
         }
         let worker = NativeClient::connect_newest(&backend, 0).await;
         let groups = worker.groups("large").await;
-        let take = wire::TakeRequest { groups, worker: 1, records_max: 1, bytes_max: 65536, wait_ms: 0 };
+        let take = wire::AcquireRequest { groups, worker: 1, records_max: 1, bytes_max: 65536, wait_ms: 0 };
         let error = worker.call(&take).await.unwrap_err();
         assert_eq!(error.code, Code::BatchTooLarge);
         assert!(error.message.contains("offset 0 "), "{error}");

@@ -185,8 +185,10 @@ impl<B: IoBackend> NativeClient<B> {
             let (correlation, role, kind, body) = self.frame().await?;
             match (role, kind) {
                 (Role::Reply, _) => return Some((correlation, body)),
-                (_, node::FrameKind::Push) => self.pushes.borrow_mut().push((correlation, body)),
-                (_, node::FrameKind::Led) => self.leader_updates.borrow_mut().push(Body::get(&body).unwrap()),
+                (_, FrameKind::Push) => self.pushes.borrow_mut().push((correlation, body)),
+                (_, FrameKind::LeaderUpdates) => {
+                    self.leader_updates.borrow_mut().push(Body::get(&body).unwrap())
+                }
                 _ => self.ended.borrow_mut().push((correlation, decode_push_end(&body).unwrap())),
             }
         }
@@ -196,20 +198,20 @@ impl<B: IoBackend> NativeClient<B> {
     pub async fn take_pushes(&self) -> Vec<(u32, Bytes)> {
         if self.pushes.borrow().is_empty() {
             let Some((correlation, role, kind, body)) = self.frame().await else { return Vec::new() };
-            assert_eq!((role, kind), (Role::Push, node::FrameKind::Push), "no request is pending");
+            assert_eq!((role, kind), (Role::Push, FrameKind::Push), "no request is pending");
             self.pushes.borrow_mut().push((correlation, body));
         }
         self.pushes.take()
     }
 
-    async fn frame(&self) -> Option<(u32, Role, node::FrameKind, Bytes)> {
+    async fn frame(&self) -> Option<(u32, Role, FrameKind, Bytes)> {
         loop {
             let mut received = self.received.take();
             if let Next::Frame { header, frame_bytes } = frame::next(&received, FRAME_BYTES_MAX).unwrap() {
                 let mut frame = received.split_to(frame_bytes);
                 self.received.replace(received);
                 frame.advance(FRAME_HEADER_BYTES);
-                let (kind, role) = node::FrameKind::of_number(header.kind()).unwrap();
+                let (kind, role) = FrameKind::of_number(header.kind()).unwrap();
                 return Some((header.correlation(), role, kind, frame.freeze()));
             }
             received.reserve(64 * 1024);
@@ -232,11 +234,9 @@ impl<B: IoBackend> NativeClient<B> {
     }
 
     /// Sends a request of a kind that only this release knows. A closed connection is an error.
-    pub async fn call_node<R: node::Request>(&self, request: &R) -> Result<R::Reply> {
-        let body = self.exchange(|correlation, out| node::encode_request(correlation, request, out)).await;
-        node::decode_reply::<R>(
-            &body.ok_or_else(|| Error::new(Code::Closed, "the node closed the connection"))?,
-        )
+    pub async fn call_node<R: Request>(&self, request: &R) -> Result<R::Reply> {
+        let body = self.exchange(|correlation, out| encode_request(correlation, request, out)).await;
+        decode_reply::<R>(&body.ok_or_else(|| Error::new(Code::Closed, "the node closed the connection"))?)
     }
 
     async fn exchange(&self, encode: impl FnOnce(u32, &mut BytesMut) -> Result<()>) -> Option<Bytes> {

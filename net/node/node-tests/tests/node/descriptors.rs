@@ -8,7 +8,7 @@ use flumen_io::mem::MemWorld;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Offset, RaftGroupId};
 use flumen_node::NodeConfig;
-use flumen_wire::{CommitPositionsRequest, CreateTopicRequest, Position, TrimRequest};
+use flumen_wire::{CommitOffsetsRequest, CreateTopicRequest, OffsetCommit, TrimRequest};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -133,7 +133,7 @@ fn a_journal_that_must_grow_waits_for_a_descriptor() {
         }));
         // No segment can be written, so no file of the journal is freed.
         produce(&connection, &groups).await;
-        let position = |offset| Position {
+        let position = |offset| OffsetCommit {
             group: groups[0],
             offset: Offset(offset),
             leader_epoch: 0,
@@ -141,7 +141,7 @@ fn a_journal_that_must_grow_waits_for_a_descriptor() {
         };
         for count in 0..6000 {
             let commit =
-                CommitPositionsRequest { subscription: "s".into(), positions: vec![position(count % 2)] };
+                CommitOffsetsRequest { subscription: "s".into(), positions: vec![position(count % 2)] };
             connection.call(&commit).await.unwrap();
         }
         assert!(backend.now().0 > 22_000_000_000, "it had to wait");

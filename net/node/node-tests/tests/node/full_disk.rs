@@ -25,7 +25,7 @@ fn a_full_disk_rejects_records_while_reads_deletes_and_offset_commits_continue()
         assert_eq!(connection.read_all(raft_group, 0).await.unwrap().len(), 20);
         let position =
             Position { group: raft_group, offset: Offset(5), leader_epoch: 0, metadata: String::new() };
-        let commit = CommitPositionsRequest { subscription: "s".into(), positions: vec![position] };
+        let commit = CommitOffsetsRequest { subscription: "s".into(), positions: vec![position] };
         connection.call(&commit).await.unwrap();
         connection.call(&TrimRequest { group: raft_group, before_offset: Offset(3) }).await.unwrap();
         connection.call(&DeleteTopicRequest { name: "other".into() }).await.unwrap();
@@ -54,7 +54,7 @@ fn a_full_disk_rejects_records_while_reads_deletes_and_offset_commits_continue()
             Code::OffsetOutOfRange
         );
         let positions =
-            connection.call(&FetchPositionsRequest { subscription: "s".into() }).await.unwrap().positions;
+            connection.call(&FetchOffsetsRequest { subscription: "s".into() }).await.unwrap().positions;
         assert_eq!((positions[0].group, positions[0].offset), (raft_group, Offset(5)));
     });
 }

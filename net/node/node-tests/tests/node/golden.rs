@@ -110,7 +110,7 @@ async fn go_on(backend: MemHost, native: SocketAddr) {
     let raft_group = reader.control.create("after", 1).await[0];
     let position =
         Position { group: raft_group, offset: Offset(0), leader_epoch: 0, metadata: "after".into() };
-    let commit = CommitPositionsRequest { subscription: "after".into(), positions: vec![position] };
+    let commit = CommitOffsetsRequest { subscription: "after".into(), positions: vec![position] };
     reader.control.call(&commit).await.unwrap();
 }
 

@@ -9,7 +9,7 @@ use flumen_kafka::messages::*;
 use flumen_kafka::{Api, StrBytes, codes};
 use flumen_model::{Code, Offset};
 use flumen_node::{KafkaConfig, NodeConfig};
-use flumen_wire::{CommitPositionsRequest, FetchPositionsRequest, ListSubscriptionsRequest, Position};
+use flumen_wire::{CommitOffsetsRequest, FetchOffsetsRequest, ListSubscriptionsRequest, OffsetCommit};
 use std::future::Future;
 
 /// The first broker; others have the ports behind it.
@@ -136,8 +136,8 @@ fn a_group_of_any_name_can_be_read_and_reset_natively_but_new_subscriptions_need
         assert_eq!(client.commit(NAME, "", 1).await, [codes::NONE]);
         assert_eq!(native.call(&ListSubscriptionsRequest {}).await.unwrap().names, [NAME]);
         let position =
-            Position { group: raft_group, offset: Offset(0), leader_epoch: 0, metadata: String::new() };
-        let reset = |name: &str| CommitPositionsRequest {
+            OffsetCommit { group: raft_group, offset: Offset(0), leader_epoch: 0, metadata: String::new() };
+        let reset = |name: &str| CommitOffsetsRequest {
             subscription: name.to_owned(),
             positions: vec![position.clone()],
         };
@@ -145,7 +145,7 @@ fn a_group_of_any_name_can_be_read_and_reset_natively_but_new_subscriptions_need
         for shard in [0, 1] {
             NativeClient::connect(&backend, shard).await.call(&reset(NAME)).await.unwrap();
         }
-        let fetch = FetchPositionsRequest { subscription: NAME.to_owned() };
+        let fetch = FetchOffsetsRequest { subscription: NAME.to_owned() };
         assert_eq!(native.call(&fetch).await.unwrap().positions[0].offset, Offset(0));
         for new in ["billing/us", "a b", "", ".."] {
             assert_eq!(native.call(&reset(new)).await.unwrap_err().code, Code::InvalidName, "{new:?}");

@@ -209,11 +209,11 @@ fn any_node_serves_topic_offset_commit_and_producer_requests() {
             let (one, other) = (nodes.connect(of(0), 0).await, nodes.connect(of(1), 0).await);
             let position =
                 Position { group: raft_group, offset: Offset(2), leader_epoch: 1, metadata: "mine".into() };
-            let commit = CommitPositionsRequest { subscription: topic.clone(), positions: vec![position] };
+            let commit = CommitOffsetsRequest { subscription: topic.clone(), positions: vec![position] };
             call_with_retry(&nodes, &one, &commit).await.unwrap();
-            let ask = FetchPositionsRequest { subscription: topic.clone() };
+            let ask = FetchOffsetsRequest { subscription: topic.clone() };
             assert_eq!(call_with_retry(&nodes, &other, &ask).await.unwrap().positions[0].offset, Offset(2));
-            let unknown = FetchPositionsRequest { subscription: "nobody".into() };
+            let unknown = FetchOffsetsRequest { subscription: "nobody".into() };
             assert_eq!(call_with_retry(&nodes, &other, &unknown).await.unwrap_err().code, Code::UnknownGroup);
             let names = call_with_retry(&nodes, &one, &ListSubscriptionsRequest {}).await.unwrap().names;
             assert!(names.contains(&topic), "{names:?}");

@@ -7,10 +7,10 @@ use flumen_wire::*;
 
 const SUBSCRIPTION: &str = "who-keeps-its-place";
 
-fn commit(raft_group: RaftGroupId, offset: u64) -> CommitPositionsRequest {
+fn commit(raft_group: RaftGroupId, offset: u64) -> CommitOffsetsRequest {
     let position =
         Position { group: raft_group, offset: Offset(offset), leader_epoch: 0, metadata: String::new() };
-    CommitPositionsRequest { subscription: SUBSCRIPTION.into(), positions: vec![position] }
+    CommitOffsetsRequest { subscription: SUBSCRIPTION.into(), positions: vec![position] }
 }
 
 /// Flips a bit of the first commit in the journal.
@@ -44,7 +44,7 @@ fn corrupt_committed_offsets_return_errors_and_every_topic_is_served() {
             let connection = NativeClient::connect(&backend, 0).await;
             let raft_group = connection.groups("orders").await[0];
             assert!(connection.produce(raft_group, &["more"]).await.is_ok());
-            let fetch = FetchPositionsRequest { subscription: SUBSCRIPTION.into() };
+            let fetch = FetchOffsetsRequest { subscription: SUBSCRIPTION.into() };
             assert_eq!(connection.call(&fetch).await.unwrap_err().code, Code::Corrupt);
             assert_eq!(connection.call(&ListSubscriptionsRequest {}).await.unwrap_err().code, Code::Corrupt);
             assert_eq!(connection.call(&commit(raft_group, 1)).await.unwrap_err().code, Code::Corrupt);

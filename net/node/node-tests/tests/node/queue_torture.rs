@@ -11,8 +11,8 @@ use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_io::rng::Rng;
 use flumen_model::{Code, Offset, RaftGroupId};
 use flumen_wire::{
-    CreateTopicRequest, DescribeQueuesRequest, MetadataRequest, SettleRequest, Settlement, TakeReply,
-    TakeRequest, Verdict,
+    AcknowledgeRequest, AcknowledgeType, Acknowledgement, AcquireReply, AcquireRequest, CreateTopicRequest,
+    DescribeQueuesRequest, MetadataRequest,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,9 +74,9 @@ struct Worker {
 }
 
 impl Worker {
-    async fn acquire(&self, records_max: u32, wait_ms: u32) -> TakeReply {
+    async fn acquire(&self, records_max: u32, wait_ms: u32) -> AcquireReply {
         let groups = vec![self.queue.0];
-        let take = TakeRequest { groups, worker: self.number, records_max, bytes_max: 4096, wait_ms };
+        let take = AcquireRequest { groups, worker: self.number, records_max, bytes_max: 4096, wait_ms };
         let asked = self.backend.now();
         let taken = self.connection.call(&take).await.unwrap();
         for lent in &taken.lent {
@@ -93,9 +93,9 @@ impl Worker {
         taken
     }
 
-    async fn acknowledge(&self, first: u64, end: u64, verdict: Verdict) -> bool {
-        let settlements = vec![Settlement { first: Offset(first), end: Offset(end), verdict }];
-        let settle = SettleRequest { group: self.queue.0, worker: self.number, settlements };
+    async fn acknowledge(&self, first: u64, end: u64, verdict: AcknowledgeType) -> bool {
+        let settlements = vec![Acknowledgement { first: Offset(first), end: Offset(end), verdict }];
+        let settle = AcknowledgeRequest { group: self.queue.0, worker: self.number, settlements };
         // From here on other workers may acquire them.
         self.held
             .borrow_mut()
@@ -125,14 +125,14 @@ impl Worker {
             match self.rng.below(10) {
                 0..6 => {
                     self.history.lock().unwrap().acknowledged.extend(acknowledged);
-                    if self.acknowledge(first, end, Verdict::Accept).await {
+                    if self.acknowledge(first, end, AcknowledgeType::Accept).await {
                         self.history.lock().unwrap().accepted.extend(first..end);
                     }
                 }
-                6 => drop(self.acknowledge(first, end, Verdict::Release(None)).await),
+                6 => drop(self.acknowledge(first, end, AcknowledgeType::Release(None)).await),
                 7 => {
                     self.history.lock().unwrap().acknowledged.extend(acknowledged);
-                    self.acknowledge(first, end, Verdict::Reject).await;
+                    self.acknowledge(first, end, AcknowledgeType::Reject).await;
                 }
                 8 => {
                     // The worker disconnects silently, and a new one replaces it.
@@ -214,7 +214,7 @@ async fn finish(backend: MemHost, history: Shared) {
         for lent in taken.lent {
             let own = ids.iter().filter(|(offset, _)| (lent.first.0..lent.end.0).contains(offset));
             history.lock().unwrap().acknowledged.extend(own.map(|(_, id)| id.parse::<u64>().unwrap()));
-            assert!(worker.acknowledge(lent.first.0, lent.end.0, Verdict::Accept).await);
+            assert!(worker.acknowledge(lent.first.0, lent.end.0, AcknowledgeType::Accept).await);
         }
         let ask = DescribeQueuesRequest { groups: vec![queue.0] };
         let queue = worker.connection.call(&ask).await.unwrap().queues[0].clone();

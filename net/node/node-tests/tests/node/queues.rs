@@ -16,7 +16,7 @@ use flumen_kafka::{Api, codes};
 use flumen_model::{Code, Offset, RaftGroupId};
 use flumen_node::NodeConfig;
 use flumen_wire::{
-    AlterTopicRequest, CommitPositionsRequest, CreateTopicRequest, DeleteTopicRequest, Position,
+    AlterTopicRequest, CommitOffsetsRequest, CreateTopicRequest, DeleteTopicRequest, OffsetCommit,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -44,8 +44,8 @@ async fn commit(
     offset: u64,
 ) {
     let position =
-        Position { group: raft_group, offset: Offset(offset), leader_epoch: 0, metadata: String::new() };
-    let commit = CommitPositionsRequest { subscription: subscription.to_owned(), positions: vec![position] };
+        OffsetCommit { group: raft_group, offset: Offset(offset), leader_epoch: 0, metadata: String::new() };
+    let commit = CommitOffsetsRequest { subscription: subscription.to_owned(), positions: vec![position] };
     native.call(&commit).await.unwrap();
 }
 

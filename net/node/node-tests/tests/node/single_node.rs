@@ -203,7 +203,7 @@ fn offsets_are_committed_through_any_core_and_survive_a_restart() {
                     Some(raft_group) => *raft_group,
                     None => control.create("orders", 1).await[0],
                 };
-                let fetch = FetchPositionsRequest { subscription: "s".into() };
+                let fetch = FetchOffsetsRequest { subscription: "s".into() };
                 let before = control.call(&fetch).await.map(|reply| reply.positions[0].offset.0);
                 assert_eq!(before.unwrap_or(0), round - 1);
                 let other = NativeClient::connect(&backend, 1).await;
@@ -213,7 +213,7 @@ fn offsets_are_committed_through_any_core_and_survive_a_restart() {
                     leader_epoch: 0,
                     metadata: String::new(),
                 };
-                let commit = CommitPositionsRequest { subscription: "s".into(), positions: vec![position] };
+                let commit = CommitOffsetsRequest { subscription: "s".into(), positions: vec![position] };
                 other.call(&commit).await.unwrap();
                 let after = control.call(&fetch).await.unwrap().positions;
                 assert_eq!((after.len(), after[0].offset), (1, Offset(round)));

@@ -321,7 +321,7 @@ impl Client {
     }
 
     async fn verify_positions(&self) {
-        let positions = match self.control.call(&FetchPositionsRequest { subscription: "s".into() }).await {
+        let positions = match self.control.call(&FetchOffsetsRequest { subscription: "s".into() }).await {
             Ok(reply) => reply.positions,
             Err(error) => {
                 assert_eq!(error.code, Code::UnknownGroup, "{error}");
@@ -563,7 +563,7 @@ impl Client {
                 positions.push(Position { group: raft_group, offset, leader_epoch: 0, metadata: "m".into() });
             }
         }
-        let request = CommitPositionsRequest { subscription: "s".into(), positions: positions.clone() };
+        let request = CommitOffsetsRequest { subscription: "s".into(), positions: positions.clone() };
         self.control.call(&request).await.unwrap();
         let model = &mut *self.model.lock().unwrap();
         for position in positions {

@@ -158,7 +158,7 @@ fn mutated_frame(rng: &mut Rng, raft_group: RaftGroupId) -> Bytes {
         8 => request(correlation, &MetadataRequest { topics: vec!["orders".into(), "none".into()] }),
         9 => request(
             correlation,
-            &CommitPositionsRequest {
+            &CommitOffsetsRequest {
                 subscription: format!("s{}", rng.below(40)),
                 positions: vec![Position {
                     group: raft_group,
@@ -168,7 +168,7 @@ fn mutated_frame(rng: &mut Rng, raft_group: RaftGroupId) -> Bytes {
                 }],
             },
         ),
-        10 => request(correlation, &FetchPositionsRequest { subscription: format!("s{}", rng.below(40)) }),
+        10 => request(correlation, &FetchOffsetsRequest { subscription: format!("s{}", rng.below(40)) }),
         11 => request(
             correlation,
             &CreateTopicRequest {

@@ -13,9 +13,9 @@ use flumen_io::mem::MemWorld;
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::{Code, Offset, PartitionNumber, RaftGroupId, Result, UnixMillis};
 use flumen_wire::{
-    Acks, AlterTopicRequest, CreateTopicRequest, DescribeQueuesRequest, FetchRequest, LentRecords,
-    ProduceRequest, QueueDescription, SettleRequest, Settlement, TakeReply, TakeRequest, TrimRequest,
-    Verdict,
+    AcknowledgeRequest, AcknowledgeType, Acknowledgement, Acks, AcquireReply, AcquireRequest,
+    AcquiredRecords, AlterTopicRequest, CreateTopicRequest, DescribeQueuesRequest, FetchRequest,
+    ProduceRequest, QueueDescription, TrimRequest,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -62,24 +62,24 @@ impl Worker {
         Worker { connection: NativeClient::connect_newest(backend, shard).await, raft_group, number }
     }
 
-    async fn acquire(&self, records_max: u32, wait_ms: u32) -> TakeReply {
+    async fn acquire(&self, records_max: u32, wait_ms: u32) -> AcquireReply {
         let groups = vec![self.raft_group];
-        let take = TakeRequest { groups, worker: self.number, records_max, bytes_max: 65536, wait_ms };
+        let take = AcquireRequest { groups, worker: self.number, records_max, bytes_max: 65536, wait_ms };
         self.connection.call(&take).await.unwrap()
     }
 
     /// Acquires one record. Returns its offset and delivery count.
     async fn acquire_one(&self, wait_ms: u32) -> Option<(u64, u8)> {
         let taken = self.acquire(1, wait_ms).await;
-        let LentRecords { first, end, deliveries } = taken.lent.first()?.clone();
+        let AcquiredRecords { first, end, deliveries } = taken.lent.first()?.clone();
         assert_eq!(end, first.plus(1));
         assert!(values_of(&taken.batches).contains(&(first.0, first.0.to_string())));
         Some((first.0, deliveries))
     }
 
-    async fn acknowledge(&self, first: u64, end: u64, verdict: Verdict) -> Result<()> {
-        let settlements = vec![Settlement { first: Offset(first), end: Offset(end), verdict }];
-        let settle = SettleRequest { group: self.raft_group, worker: self.number, settlements };
+    async fn acknowledge(&self, first: u64, end: u64, verdict: AcknowledgeType) -> Result<()> {
+        let settlements = vec![Acknowledgement { first: Offset(first), end: Offset(end), verdict }];
+        let settle = AcknowledgeRequest { group: self.raft_group, worker: self.number, settlements };
         self.connection.call(&settle).await.map(|_| ())
     }
 }
@@ -135,16 +135,16 @@ fn each_record_has_one_worker_and_accepted_records_stay_gone_after_a_restart() {
         let (one, two) = (Worker::new(&backend, queue, 1).await, Worker::new(&backend, queue, 2).await);
         assert_eq!(one.acquire(2, 0).await.lent[0].end, Offset(2));
         assert_eq!(two.acquire(2, 0).await.lent[0].first, Offset(2));
-        let error = two.acknowledge(1, 3, Verdict::Accept).await.unwrap_err();
+        let error = two.acknowledge(1, 3, AcknowledgeType::Accept).await.unwrap_err();
         assert_eq!(
             error.code,
             Code::NotAcquired,
             "another worker holds the first record, so the whole request fails"
         );
-        two.acknowledge(2, 4, Verdict::Accept).await.unwrap();
-        one.acknowledge(0, 1, Verdict::Accept).await.unwrap();
+        two.acknowledge(2, 4, AcknowledgeType::Accept).await.unwrap();
+        one.acknowledge(0, 1, AcknowledgeType::Accept).await.unwrap();
         // A retry, as after a lost response.
-        one.acknowledge(0, 1, Verdict::Accept).await.unwrap();
+        one.acknowledge(0, 1, AcknowledgeType::Accept).await.unwrap();
         backend.sleep(Duration::from_secs(2)).await;
         assert_eq!(
             left(&backend, queue).await,
@@ -161,7 +161,7 @@ fn each_record_has_one_worker_and_accepted_records_stay_gone_after_a_restart() {
             again.push(one);
         }
         assert_eq!(again, [(1, 2), (4, 1), (5, 1)], "1 is redelivered, and the accepted records are not");
-        worker.acknowledge(1, 6, Verdict::Accept).await.unwrap();
+        worker.acknowledge(1, 6, AcknowledgeType::Accept).await.unwrap();
         backend.sleep(Duration::from_secs(2)).await;
         assert_eq!(left(&backend, queue).await, [0; 0]);
     });
@@ -180,13 +180,16 @@ fn records_are_released_immediately_on_disconnect_and_otherwise_when_their_lock_
         drop(gone);
         assert_eq!(next.acquire_one(5000).await, Some((0, 2)));
         assert!(backend.now().since(began) < Duration::from_millis(500));
-        next.acknowledge(0, 1, Verdict::Accept).await.unwrap();
+        next.acknowledge(0, 1, AcknowledgeType::Accept).await.unwrap();
         // The silent worker renews its lock once.
         backend.sleep(Duration::from_millis(1500)).await;
-        silent.acknowledge(1, 2, Verdict::Renew).await.unwrap();
+        silent.acknowledge(1, 2, AcknowledgeType::Renew).await.unwrap();
         assert_eq!(next.acquire_one(1000).await, None);
         assert_eq!(next.acquire_one(5000).await, Some((1, 2)));
-        assert_eq!(silent.acknowledge(1, 2, Verdict::Accept).await.unwrap_err().code, Code::NotAcquired);
+        assert_eq!(
+            silent.acknowledge(1, 2, AcknowledgeType::Accept).await.unwrap_err().code,
+            Code::NotAcquired
+        );
     });
 }
 
@@ -197,10 +200,10 @@ fn an_unprocessable_record_becomes_a_dead_letter_and_blocks_no_other() {
         let worker = Worker::new(&backend, queue, 1).await;
         for deliveries in 1..=2 {
             assert_eq!(worker.acquire_one(1000).await, Some((0, deliveries)));
-            worker.acknowledge(0, 1, Verdict::Release(None)).await.unwrap();
+            worker.acknowledge(0, 1, AcknowledgeType::Release(None)).await.unwrap();
         }
         assert_eq!(worker.acquire_one(1000).await, Some((1, 1)));
-        worker.acknowledge(1, 2, Verdict::Reject).await.unwrap();
+        worker.acknowledge(1, 2, AcknowledgeType::Reject).await.unwrap();
         backend.sleep(Duration::from_secs(3)).await;
         assert_eq!(left(&backend, queue).await, [2]);
         let native = NativeClient::connect(&backend, 0).await;

@@ -1,6 +1,6 @@
 //! Checks that FORMAT.md matches the table of frame kinds.
 
-use flumen_wire::node::KINDS;
+use flumen_wire::KINDS;
 use flumen_wire::{AnsweredBy, Flow};
 
 #[test]

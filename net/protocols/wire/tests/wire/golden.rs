@@ -27,11 +27,8 @@ pub(crate) const REQUESTS: &[(FrameKind, &str)] = &[
     (FrameKind::DeleteTopic, "01000000 61"),
     (FrameKind::AlterTopic, "01000000 61 01000000 01000000 6b 00000000"),
     (FrameKind::Trim, "8877665544332211 0b00000000000000"),
-    (
-        FrameKind::CommitPositions,
-        "01000000 73 01000000 8877665544332211 0b00000000000000 07000000 01000000 6d",
-    ),
-    (FrameKind::FetchPositions, "01000000 73"),
+    (FrameKind::CommitOffsets, "01000000 73 01000000 8877665544332211 0b00000000000000 07000000 01000000 6d"),
+    (FrameKind::FetchOffsets, "01000000 73"),
     (FrameKind::ListSubscriptions, ""),
     (FrameKind::DeleteSubscription, "01000000 73"),
     (FrameKind::InitProducer, ""),
@@ -39,14 +36,14 @@ pub(crate) const REQUESTS: &[(FrameKind, &str)] = &[
     (FrameKind::Ping, ""),
     (FrameKind::Status, ""),
     (FrameKind::Routes, "01000000 01000000 61"),
-    (FrameKind::Take, "01000000 8877665544332211 0500000000000000 03000000 00000100 0d000000"),
+    (FrameKind::Acquire, "01000000 8877665544332211 0500000000000000 03000000 00000100 0d000000"),
     (
-        FrameKind::Settle,
+        FrameKind::Acknowledge,
         "8877665544332211 0500000000000000 03000000 0b00000000000000 0c00000000000000 01 \
          0c00000000000000 0d00000000000000 02 ffffffff 0d00000000000000 0e00000000000000 02 07000000",
     ),
     (FrameKind::DescribeQueues, "01000000 8877665544332211"),
-    (FrameKind::Order, "06 8877665544332211 01000000 02000000 ffff"),
+    (FrameKind::AdminOperation, "06 8877665544332211 01000000 02000000 ffff"),
     (FrameKind::Recover, "01000000 02000000 01"),
     (FrameKind::GrowTopic, "01000000 74 05000000"),
     (FrameKind::Replicas, "01000000 74"),
@@ -75,9 +72,9 @@ pub(crate) const REPLIES: &[(FrameKind, &str)] = &[
     (FrameKind::DeleteTopic, "0000 0900000000000000"),
     (FrameKind::AlterTopic, "0000 0900000000000000"),
     (FrameKind::Trim, "0000 0b00000000000000"),
-    (FrameKind::CommitPositions, "0000"),
+    (FrameKind::CommitOffsets, "0000"),
     (
-        FrameKind::FetchPositions,
+        FrameKind::FetchOffsets,
         "0000 01000000 8877665544332211 0b00000000000000 07000000 d204000000000000 01000000 6d",
     ),
     (FrameKind::ListSubscriptions, "0000 02000000 01000000 73 01000000 74"),
@@ -95,15 +92,15 @@ pub(crate) const REPLIES: &[(FrameKind, &str)] = &[
         "0000 02000000 01000000 03000000 01000000 68 ac25 01000000 01000000 61 \
          000102030405060708090a0b0c0d0e0f 01000000 8877665544332211 03000000 0100 07000000",
     ),
-    (FrameKind::Take, "0000 8877665544332211 01000000 0b00000000000000 0d00000000000000 02 6261746368"),
-    (FrameKind::Settle, "0000"),
+    (FrameKind::Acquire, "0000 8877665544332211 01000000 0b00000000000000 0d00000000000000 02 6261746368"),
+    (FrameKind::Acknowledge, "0000"),
     (
         FrameKind::DescribeQueues,
         "0000 01000000 8877665544332211 0000 0100000000000000 0200000000000000 0300000000000000 \
          0400000000000000 0b00000000000000 0f00000000000000 d204000000000000",
     ),
     (
-        FrameKind::Order,
+        FrameKind::AdminOperation,
         "0000 01000000 8877665544332211 02000000 0300000000000000 04000000 01 01000000 02000000 01000000 \
          02000000 01000000 74",
     ),
@@ -162,8 +159,9 @@ fn every_kind_has_golden_bytes() {
             Flow::Unanswered => (true, false),
             Flow::Push => (false, false),
         };
-        assert_eq!(REQUESTS.iter().any(|(kind, _)| *kind == row.kind), request, "{}", row.name);
-        assert_eq!(REPLIES.iter().any(|(kind, _)| *kind == row.kind), reply, "{}", row.name);
+        let has_both = crate::security::BODIES.iter().any(|(kind, ..)| *kind == row.kind);
+        assert_eq!(has_both || REQUESTS.iter().any(|(kind, _)| *kind == row.kind), request, "{}", row.name);
+        assert_eq!(has_both || REPLIES.iter().any(|(kind, _)| *kind == row.kind), reply, "{}", row.name);
     }
 }
 
@@ -257,26 +255,23 @@ fn topics_are_golden() {
 
 #[test]
 fn committed_offsets_are_golden() {
-    let position = Position { group: GROUP, offset: Offset(11), leader_epoch: 7, metadata: "m".into() };
-    let committed = CommittedPosition {
+    let position = OffsetCommit { group: GROUP, offset: Offset(11), leader_epoch: 7, metadata: "m".into() };
+    let committed = CommittedOffset {
         group: GROUP,
         offset: Offset(11),
         leader_epoch: 7,
         commit_time: UnixMillis(1234),
         metadata: "m".into(),
     };
-    check(CommitPositionsRequest { subscription: "s".into(), positions: vec![position] }, Empty);
-    check(
-        FetchPositionsRequest { subscription: "s".into() },
-        FetchPositionsReply { positions: vec![committed] },
-    );
+    check(CommitOffsetsRequest { subscription: "s".into(), positions: vec![position] }, Empty);
+    check(FetchOffsetsRequest { subscription: "s".into() }, FetchOffsetsReply { positions: vec![committed] });
     check(ListSubscriptionsRequest {}, ListSubscriptionsReply { names: vec!["s".into(), "t".into()] });
     check(DeleteSubscriptionRequest { subscription: "s".into() }, Empty);
 }
 
 #[test]
 fn inspection_is_golden() {
-    let group = GroupDescription {
+    let group = PartitionDescription {
         group: GROUP,
         error: Some(Code::WrongShard),
         log_start: Offset(1),
@@ -284,7 +279,7 @@ fn inspection_is_golden() {
         log_end: Offset(3),
         bytes: 4,
         leader_epoch: 7,
-        state: GroupState::Full,
+        state: PartitionState::Full,
         damaged_from: None,
     };
     check(DescribeRequest { groups: vec![GROUP] }, DescribeReply { groups: vec![group] });
@@ -306,7 +301,7 @@ fn routes_and_new_leaders_are_golden() {
     );
     let mut out = BytesMut::new();
     let leaderless = Leader { node: None, shard: ShardId(0), ..leader() };
-    encode_led(&[leader(), leaderless], &mut out);
+    encode_leader_updates(&[leader(), leaderless], &mut out);
     let bytes = "28000000 0340 01 00 00000000 00000000 02000000 8877665544332211 03000000 0100 07000000 \
                  8877665544332211 00000000 0000 07000000";
     assert_eq!(out, hex(bytes));
@@ -314,22 +309,24 @@ fn routes_and_new_leaders_are_golden() {
 
 #[test]
 fn queues_are_golden() {
-    let lent = LentRecords { first: Offset(11), end: Offset(13), deliveries: 2 };
-    let take = TakeRequest { groups: vec![GROUP], worker: 5, records_max: 3, bytes_max: 65536, wait_ms: 13 };
-    check(take, TakeReply { group: GROUP, lent: vec![lent.clone()], batches: BATCHES });
+    let lent = AcquiredRecords { first: Offset(11), end: Offset(13), deliveries: 2 };
+    let take =
+        AcquireRequest { groups: vec![GROUP], worker: 5, records_max: 3, bytes_max: 65536, wait_ms: 13 };
+    check(take, AcquireReply { group: GROUP, lent: vec![lent.clone()], batches: BATCHES });
     let mut out = BytesMut::new();
-    encode_take_reply_header(CORRELATION, GROUP, &vec![lent], BATCHES.len(), &mut out);
+    encode_acquire_reply_header(CORRELATION, GROUP, &vec![lent], BATCHES.len(), &mut out);
     out.extend_from_slice(&BATCHES);
     let (header, body) = one_frame(out);
-    assert_eq!((header.kind(), body), (0x8016, golden(REPLIES, FrameKind::Take).into()));
+    assert_eq!((header.kind(), body), (0x8016, golden(REPLIES, FrameKind::Acquire).into()));
 
-    let said = |first: u64, verdict| Settlement { first: Offset(first), end: Offset(first + 1), verdict };
+    let said =
+        |first: u64, verdict| Acknowledgement { first: Offset(first), end: Offset(first + 1), verdict };
     let settlements = vec![
-        said(11, Verdict::Accept),
-        said(12, Verdict::Release(None)),
-        said(13, Verdict::Release(Some(7))),
+        said(11, AcknowledgeType::Accept),
+        said(12, AcknowledgeType::Release(None)),
+        said(13, AcknowledgeType::Release(Some(7))),
     ];
-    check(SettleRequest { group: GROUP, worker: 5, settlements }, Empty);
+    check(AcknowledgeRequest { group: GROUP, worker: 5, settlements }, Empty);
     let queue = QueueDescription {
         group: GROUP,
         error: None,
@@ -352,7 +349,7 @@ fn only_a_not_leader_error_carries_a_leader_hint() {
         encode_refusal(FrameKind::Produce, CORRELATION, &error, Some(&leader()), &mut out);
         let (_, body) = one_frame(out.clone());
         assert_eq!(decode_reply::<ProduceRequest>(&body), Err(error));
-        (out, leader_told(&body))
+        (out, decode_leader_hint(&body))
     };
     let (bytes, told) = refused(Code::NotLeader);
     let golden = "21000000 0380 01 00 0d0c0b0a 00000000 0a00 02 08000000 676f207468657265 \
@@ -361,7 +358,7 @@ fn only_a_not_leader_error_carries_a_leader_hint() {
     assert_eq!(refused(Code::Busy).1, None);
     let mut out = BytesMut::new();
     encode_push_end_led(3, &Error::new(Code::NotLeader, "moved"), Some(&leader()), &mut out);
-    assert_eq!(leader_told(&one_frame(out).1), Some(leader()));
+    assert_eq!(decode_leader_hint(&one_frame(out).1), Some(leader()));
 }
 
 #[test]
@@ -415,10 +412,10 @@ fn errors_are_golden() {
 
 #[test]
 fn admin_operations_are_golden() {
-    use flumen_model::cluster::{Loss, Order, Progress};
+    use flumen_model::cluster::{AdminOperation, QuorumLoss, ReassignmentProgress};
     let node = flumen_model::NodeId(2);
     let t = || "t".to_owned();
-    let progress = Progress {
+    let progress = ReassignmentProgress {
         moving: vec![GROUP],
         waiting: 2,
         bytes_left: 3,
@@ -427,8 +424,11 @@ fn admin_operations_are_golden() {
         leaving: vec![node],
         obstacles: vec![(node, t())],
     };
-    check(OrderRequest { order: Order::Move(GROUP, vec![(node, None)]) }, OrderReply { progress });
-    let loss = Loss {
+    check(
+        AdminOperationRequest { order: AdminOperation::Move(GROUP, vec![(node, None)]) },
+        AdminOperationReply { progress },
+    );
+    let loss = QuorumLoss {
         group: GROUP,
         topic: t(),
         partition: flumen_model::PartitionNumber(3),

@@ -80,9 +80,9 @@ proptest! {
     ) {
         let create = CreateTopicRequest { name: name.clone(), partitions: 3, settings };
         let positions = positions.into_iter().map(|(group, offset, leader_epoch, metadata)| {
-            Position { group: RaftGroupId(group), offset: Offset(offset), leader_epoch, metadata }
+            OffsetCommit { group: RaftGroupId(group), offset: Offset(offset), leader_epoch, metadata }
         });
-        let commit = CommitPositionsRequest { subscription: name, positions: positions.collect() };
+        let commit = CommitOffsetsRequest { subscription: name, positions: positions.collect() };
         prop_assert_eq!(&there_and_back(&create), &create);
         prop_assert_eq!(&there_and_back(&commit), &commit);
     }

@@ -62,7 +62,7 @@ fn a_reply_over_the_frame_limit_becomes_an_error() {
 #[test]
 fn a_request_over_the_frame_limit_is_not_sent() {
     let mut out = BytesMut::new();
-    let request = FetchPositionsRequest { subscription: "x".repeat(FRAME_BYTES_MAX) };
+    let request = FetchOffsetsRequest { subscription: "x".repeat(FRAME_BYTES_MAX) };
     assert_eq!(encode_request(9, &request, &mut out).unwrap_err().code, Code::LimitReached);
     assert!(out.is_empty());
 }
@@ -83,8 +83,7 @@ fn batches_share_the_receive_buffer() {
 
 #[test]
 fn an_oversized_count_is_rejected_before_allocating() {
-    for kind in [FrameKind::Metadata, FrameKind::Describe, FrameKind::DeleteTopic, FrameKind::FetchPositions]
-    {
+    for kind in [FrameKind::Metadata, FrameKind::Describe, FrameKind::DeleteTopic, FrameKind::FetchOffsets] {
         let body = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0]);
         assert_eq!(AnyRequest::decode(kind.number(), &body).unwrap_err().code, Code::InvalidRequest);
     }

@@ -1,4 +1,4 @@
-//! Golden bytes for the kinds of the node's table, written from FORMAT.md.
+//! Golden bytes for the kinds from Authenticate on, written from FORMAT.md.
 
 use crate::hex;
 use bytes::{Bytes, BytesMut};
@@ -7,7 +7,7 @@ use flumen_model::node::transactions::ProducerEpoch;
 use flumen_model::security::*;
 use flumen_model::{NodeId, Offset, RaftGroupId, UnixMillis};
 use flumen_wire::node::*;
-use flumen_wire::{CopyReply, Empty, FRAME_HEADER_BYTES};
+use flumen_wire::*;
 use std::fmt::Debug;
 
 macro_rules! acls {
@@ -152,15 +152,6 @@ fn alter_user() -> AlterUserRequest {
         server_key: vec![173],
     };
     AlterUserRequest { name: "a".into(), credentials: vec![credential], must_be_new: true }
-}
-
-#[test]
-fn every_request_of_the_nodes_table_has_golden_bytes() {
-    let is_new_request = |row: &&KindRow| {
-        row.flow != flumen_wire::Flow::Push && flumen_wire::FrameKind::of_number(row.number).is_none()
-    };
-    let kinds: Vec<_> = KINDS.iter().filter(is_new_request).map(|row| row.kind).collect();
-    assert_eq!(kinds, BODIES.iter().map(|(kind, ..)| *kind).collect::<Vec<_>>());
 }
 
 #[test]

@@ -13,9 +13,8 @@ use crate::transaction::{CommitError, TransactionSettings};
 use bytes::Bytes;
 use flumen_model::node::transactions::ProducerEpoch;
 use flumen_model::{Code, Error, ProducerId, RaftGroupId, Result};
-use flumen_wire::node::{
-    AddToTransactionRequest, EndTransactionRequest, InitTransactionsRequest, decode_reply,
-};
+use flumen_wire::decode_reply;
+use flumen_wire::node::{AddToTransactionRequest, EndTransactionRequest, InitTransactionsRequest};
 use std::collections::BTreeSet;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

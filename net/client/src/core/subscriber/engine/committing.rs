@@ -283,12 +283,9 @@ impl SubscriberEngine {
         let subscription = self.settings.name.clone().expect("only a named subscriber commits");
         let route = Route::Shard(ShardId(0));
         let call = match &self.member {
-            None => self.session.call(
-                CommitPositionsRequest { subscription, positions },
-                route,
-                OnLoss::Retry,
-                now,
-            ),
+            None => {
+                self.session.call(CommitOffsetsRequest { subscription, positions }, route, OnLoss::Retry, now)
+            }
             Some(member) => {
                 let request = CommitAsMemberRequest {
                     subscription,
@@ -308,7 +305,7 @@ impl SubscriberEngine {
         else {
             return;
         };
-        let result = result.and_then(|body| decode_reply::<CommitPositionsRequest>(&body)).map(drop);
+        let result = result.and_then(|body| decode_reply::<CommitOffsetsRequest>(&body)).map(drop);
         if let Err(error) = &result {
             tracing::warn!(subscription = self.settings.name, %error, "failed to commit offsets");
         }

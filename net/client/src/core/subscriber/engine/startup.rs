@@ -92,7 +92,7 @@ impl SubscriberEngine {
             }
             if let (Some(name), None) = (&self.settings.name, &self.committed_offsets) {
                 if self.fetch_offsets_call.is_none() {
-                    let request = FetchPositionsRequest { subscription: name.clone() };
+                    let request = FetchOffsetsRequest { subscription: name.clone() };
                     let route = Route::Shard(ShardId(0));
                     self.fetch_offsets_call = Some(self.session.call(request, route, OnLoss::Retry, now));
                 }
@@ -159,7 +159,7 @@ impl SubscriberEngine {
     }
 
     pub(super) fn on_committed_offsets(&mut self, result: Result<Bytes>, now: Moment) {
-        match result.and_then(|body| decode_reply::<FetchPositionsRequest>(&body)) {
+        match result.and_then(|body| decode_reply::<FetchOffsetsRequest>(&body)) {
             Ok(reply) => {
                 let committed_offsets =
                     reply.positions.into_iter().map(|position| (position.group, position.offset));

@@ -5,7 +5,7 @@ use crate::core::moment::Moment;
 use crate::core::subscriber::settings::Target;
 use crate::transaction::CommitError;
 use flumen_model::{Code, Error, Result};
-use flumen_wire::{CommitAsMemberRequest, Position};
+use flumen_wire::{CommitAsMemberRequest, OffsetCommit};
 
 /// A subscriber's uncommitted positions, and its membership, with which the coordinator fences a former
 /// owner.
@@ -13,7 +13,7 @@ use flumen_wire::{CommitAsMemberRequest, Position};
 pub struct ConsumedOffsets {
     subscription: String,
     member: Option<(String, i32)>,
-    positions: Vec<(PartId, Position)>,
+    positions: Vec<(PartId, OffsetCommit)>,
 }
 
 impl ConsumedOffsets {
@@ -51,7 +51,12 @@ impl SubscriberEngine {
                 (Some(offset), Some((_, group))) if part.committed != Some(offset) => {
                     positions.push((
                         id,
-                        Position { group, offset, leader_epoch: part.leader_epoch, metadata: String::new() },
+                        OffsetCommit {
+                            group,
+                            offset,
+                            leader_epoch: part.leader_epoch,
+                            metadata: String::new(),
+                        },
                     ));
                 }
                 (None, Some(_)) if part.first_uncommitted.is_some() => {

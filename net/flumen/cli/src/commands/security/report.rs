@@ -222,7 +222,7 @@ fn poll(node: NodeId, address: &str, cluster: &HelloReply) -> Result<Option<(Sec
     let request = |security: &Security| {
         let mut connection = RawConnection::connect_secure(address, None, &settings, security)?;
         let has_security = connection.hello().features & FEATURE_SECURITY != 0;
-        let status = has_security.then(|| connection.call_node(&SecurityStatusRequest {})).transpose()?;
+        let status = has_security.then(|| connection.call(&SecurityStatusRequest {})).transpose()?;
         if connection.hello().node != cluster.node
             || status.as_ref().is_some_and(|status| status.node != node)
         {

@@ -5,7 +5,7 @@ use crate::brokers::fixture::{SECOND, Three, on_three, others, topic};
 use crate::share_groups::fixture::{ACCEPT, Fixture, Member, QUEUE, RENEW, TOPIC};
 use flumen_io::IoBackend;
 use flumen_kafka::codes;
-use flumen_wire::TakeRequest;
+use flumen_wire::AcquireRequest;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ async fn pause_under_a_lock(three: Rc<Three>, replicas: i16, after: Duration) {
     let leader = three.leader(TOPIC).await;
     let workers = [three.worker_client(leader, 0).await, three.worker_client(leader, 1).await];
     let groups = workers[0].groups(TOPIC).await;
-    let take = TakeRequest { groups, worker: 1, records_max: 1, bytes_max: 1024, wait_ms: 1000 };
+    let take = AcquireRequest { groups, worker: 1, records_max: 1, bytes_max: 1024, wait_ms: 1000 };
     // The leader does not check the locks of an idle partition.
     let _ = [workers[0].call(&take).await, workers[1].call(&take).await];
     three.backend.sleep(2 * SECOND).await;

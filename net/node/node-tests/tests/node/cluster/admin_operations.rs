@@ -11,10 +11,11 @@ use flumen_kafka::messages::{FetchResponse, MetadataResponse};
 use flumen_model::batch::Batches;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
 use flumen_model::{Kind, NodeId, Result};
-use flumen_wire::node::{ChangeSettingsRequest, Request, decode_reply, encode_request};
+use flumen_wire::node::ChangeSettingsRequest;
 use flumen_wire::{
-    HelloRequest, MetadataRequest, OrderRequest, RECOVERY_CLIENT_ID, ReplicasRequest, encode_opening,
+    AdminOperationRequest, HelloRequest, MetadataRequest, RECOVERY_CLIENT_ID, ReplicasRequest, encode_opening,
 };
+use flumen_wire::{Request, decode_reply, encode_request};
 use std::collections::BTreeSet;
 
 impl Nodes {
@@ -54,7 +55,7 @@ impl Nodes {
     }
 
     pub async fn admin_operation(&self, order: AdminOperation) -> Result<ReassignmentProgress> {
-        Ok(self.call_with_retry(&OrderRequest { order }).await?.progress)
+        Ok(self.call_with_retry(&AdminOperationRequest { order }).await?.progress)
     }
 
     /// Submits an admin operation, and waits until no reassignment is in progress.

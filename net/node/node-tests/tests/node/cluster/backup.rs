@@ -18,7 +18,7 @@ use flumen_node::check::check_directory;
 use flumen_simulated_node::back_up;
 use flumen_wire::node::{CopyCompactedReply, CopyCompactedRequest};
 use flumen_wire::{
-    CommitPositionsRequest, CopyRequest, DeleteTopicRequest, MetadataRequest, Position, TrimRequest,
+    CommitOffsetsRequest, CopyRequest, DeleteTopicRequest, MetadataRequest, OffsetCommit, TrimRequest,
 };
 use std::cell::Cell;
 use std::rc::Rc;
@@ -135,9 +135,13 @@ fn a_lagging_node_serves_a_backup_all_acked_data_or_a_retriable_error() {
             let healthy = (lagging + 1) % 3;
             let described = nodes.native(healthy, &MetadataRequest { topics: vec![name.clone()] }).await;
             let raft_group = described.unwrap().unwrap().topics[0].partitions[0].group;
-            let positions =
-                vec![Position { group: raft_group, offset: Offset(1), leader_epoch: 0, metadata: "".into() }];
-            let commit = CommitPositionsRequest { subscription: name.clone(), positions };
+            let positions = vec![OffsetCommit {
+                group: raft_group,
+                offset: Offset(1),
+                leader_epoch: 0,
+                metadata: "".into(),
+            }];
+            let commit = CommitOffsetsRequest { subscription: name.clone(), positions };
             while !matches!(nodes.native(healthy, &commit).await, Some(Ok(_))) {}
 
             let is_current = async |raft_group| -> Result<bool> {

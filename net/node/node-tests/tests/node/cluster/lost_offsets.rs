@@ -68,7 +68,7 @@ impl Nodes {
             leader_epoch: 0,
             metadata: String::new(),
         }];
-        self.call_with_retry(&CommitPositionsRequest { subscription: "jobs".to_owned(), positions })
+        self.call_with_retry(&CommitOffsetsRequest { subscription: "jobs".to_owned(), positions })
             .await
             .unwrap();
         self.backend.sleep(ms(2_000)).await;
@@ -117,7 +117,7 @@ impl Nodes {
 
     /// A connection to the shard that leads a queue's partition, and the first records that a worker acquires
     /// there.
-    async fn begin_work(&self, take: &TakeRequest) -> (Rc<NativeClient>, TakeReply) {
+    async fn begin_work(&self, take: &AcquireRequest) -> (Rc<NativeClient>, AcquireReply) {
         let places = (0..MACHINES).filter(|node| self.runs(*node)).flat_map(|node| [(node, 0), (node, 1)]);
         for (node, shard) in places.cycle().take(200) {
             let connection =
@@ -133,7 +133,7 @@ impl Nodes {
 
     /// What a worker gets from the queue; it accepts everything.
     async fn work_off(&self, raft_group: RaftGroupId) -> Vec<String> {
-        let take = TakeRequest {
+        let take = AcquireRequest {
             groups: vec![raft_group],
             worker: 1,
             records_max: 100,
@@ -148,13 +148,13 @@ impl Nodes {
             let records = values_of(&taken.batches).into_iter().filter(|(offset, _)| is_acquired(*offset));
             values.extend(records.map(|(_, value)| value));
             values.dedup();
-            let accepted = taken.lent.iter().map(|run| Settlement {
+            let accepted = taken.lent.iter().map(|run| Acknowledgement {
                 first: run.first,
                 end: run.end,
                 verdict: Verdict::Accept,
             });
             leader
-                .call(&SettleRequest { group: raft_group, worker: 1, settlements: accepted.collect() })
+                .call(&AcknowledgeRequest { group: raft_group, worker: 1, settlements: accepted.collect() })
                 .await
                 .unwrap();
             taken = leader.call(&take).await.unwrap();

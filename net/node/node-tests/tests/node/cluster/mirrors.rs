@@ -17,8 +17,9 @@ use flumen_mirror::api::{MirrorStatus, NewMirror, Operation, Response, State, to
 use flumen_model::batch::Batches;
 use flumen_model::records::Records;
 use flumen_model::{Code, Result};
-use flumen_wire::node::{MirrorRequest, decode_reply, encode_request};
+use flumen_wire::node::MirrorRequest;
 use flumen_wire::{AlterTopicRequest, MetadataRequest};
+use flumen_wire::{decode_reply, encode_request};
 use kafka::{Kafka, Log, batch};
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;

@@ -9,7 +9,7 @@ use flumen_io::local::timeout;
 use flumen_kafka::Api;
 use flumen_kafka::messages::OffsetFetchResponse;
 use flumen_model::Offset;
-use flumen_wire::{AlterTopicRequest, SettleRequest, Settlement, TakeRequest, Verdict};
+use flumen_wire::{AcknowledgeRequest, AcknowledgeType, Acknowledgement, AcquireRequest, AlterTopicRequest};
 use std::time::Duration;
 
 impl Nodes {
@@ -86,12 +86,20 @@ fn a_worker_does_not_wait_for_the_leaders_disk() {
         let client =
             NativeClient::connect_newest_to(&nodes.backend, nodes.machine(leader).address(NATIVE), 0).await;
         let work = async |offset| {
-            let take =
-                TakeRequest { groups: vec![group], worker: 1, records_max: 1, bytes_max: 1024, wait_ms: 0 };
+            let take = AcquireRequest {
+                groups: vec![group],
+                worker: 1,
+                records_max: 1,
+                bytes_max: 1024,
+                wait_ms: 0,
+            };
             assert_eq!(client.call(&take).await.unwrap().lent[0].first, Offset(offset));
-            let settlements =
-                vec![Settlement { first: Offset(offset), end: Offset(offset + 1), verdict: Verdict::Accept }];
-            client.call(&SettleRequest { group, worker: 1, settlements }).await.unwrap();
+            let settlements = vec![Acknowledgement {
+                first: Offset(offset),
+                end: Offset(offset + 1),
+                verdict: AcknowledgeType::Accept,
+            }];
+            client.call(&AcknowledgeRequest { group, worker: 1, settlements }).await.unwrap();
             client.produce(group, &["next"]).await.unwrap();
         };
         work(0).await;

@@ -16,7 +16,8 @@ use flumen_kafka::messages::{
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::{Offset, RaftGroupId, UnixMillis, records};
 use flumen_wire::{
-    Body, MetadataRequest, Push, SettleRequest, Settlement, SubscribeRequest, TakeRequest, Verdict,
+    AcknowledgeRequest, AcknowledgeType, Acknowledgement, AcquireRequest, Body, MetadataRequest, Push,
+    SubscribeRequest,
 };
 use std::rc::Rc;
 
@@ -264,14 +265,15 @@ fn a_topic_that_was_compacted_can_be_emptied_as_a_queue() {
         fixture.set_topic(("cleanup.policy", "delete")).await;
         fixture.set_topic(("queue", "true")).await;
         let (worker, group) = native(&fixture).await;
-        let take = TakeRequest { groups: vec![group], worker: 1, records_max: 1, bytes_max: 1, wait_ms: 0 };
+        let take =
+            AcquireRequest { groups: vec![group], worker: 1, records_max: 1, bytes_max: 1, wait_ms: 0 };
         let all = remaining_of_all_codecs();
         for &offset in &all {
             let (first, end) = (Offset(offset), Offset(offset + 1));
             let acquired = worker.call(&take).await.unwrap().lent.remove(0);
             assert_eq!(acquired.first..acquired.end, first..end);
-            let settlements = vec![Settlement { first, end, verdict: Verdict::Accept }];
-            worker.call(&SettleRequest { group, worker: 1, settlements }).await.unwrap();
+            let settlements = vec![Acknowledgement { first, end, verdict: AcknowledgeType::Accept }];
+            worker.call(&AcknowledgeRequest { group, worker: 1, settlements }).await.unwrap();
         }
         assert_eq!(fixture.log_start().await as u64, all.last().unwrap() + 1);
     });

@@ -102,7 +102,7 @@ impl Writer {
             metadata: metadata.to_string(),
         };
         let positions = positions.iter().map(position).collect();
-        let request = CommitPositionsRequest { subscription: subscription.into(), positions };
+        let request = CommitOffsetsRequest { subscription: subscription.into(), positions };
         self.reader.control.call(&request).await.unwrap();
     }
 }

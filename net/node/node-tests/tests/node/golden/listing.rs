@@ -126,7 +126,7 @@ impl<B: IoBackend> Reader<B> {
         let mut lines = Vec::new();
         for name in self.control.call(&ListSubscriptionsRequest {}).await.unwrap().names {
             lines.push(format!("subscription {name}"));
-            let fetch = FetchPositionsRequest { subscription: name };
+            let fetch = FetchOffsetsRequest { subscription: name };
             for position in self.control.call(&fetch).await.unwrap().positions {
                 let group = names.get(&position.group).cloned();
                 lines.push(format!(

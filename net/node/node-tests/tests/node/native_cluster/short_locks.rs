@@ -9,7 +9,7 @@ use flumen_client::core::worker::AcquiredRecord;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_io::mem::{DiskFaults, Faults, Rate};
-use flumen_wire::{AlterTopicRequest, CreateTopicRequest, MetadataRequest, Settlement, Verdict};
+use flumen_wire::{AcknowledgeType, Acknowledgement, AlterTopicRequest, CreateTopicRequest, MetadataRequest};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ async fn accept_slowly(nodes: &Nodes, leader: usize, worker: &Worker, lag_ms: u6
 
 fn start_to_accept(worker: &Worker, job: &AcquiredRecord) {
     let first = job.record.offset;
-    let accept = Settlement { first, end: first.plus(1), verdict: Verdict::Accept };
+    let accept = Acknowledgement { first, end: first.plus(1), verdict: AcknowledgeType::Accept };
     worker.acknowledger.act(|engine, now| engine.acknowledge_ranges(job.raft_group, vec![accept], now));
 }
 
@@ -153,7 +153,7 @@ async fn saturate(nodes: &Nodes, server: usize, worker: &Worker, other: &Acquire
     nodes.world(server).set_yield_time(Duration::from_millis(20));
     let first = other.record.offset;
     for _ in 0..150 {
-        let renewal = Settlement { first, end: first.plus(1), verdict: Verdict::Renew };
+        let renewal = Acknowledgement { first, end: first.plus(1), verdict: AcknowledgeType::Renew };
         worker
             .acknowledger
             .act(|engine, now| engine.acknowledge_ranges(other.raft_group, vec![renewal], now));

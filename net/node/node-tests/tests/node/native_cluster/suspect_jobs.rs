@@ -10,7 +10,7 @@ use flumen_client::core::acknowledger::Acknowledger;
 use flumen_client::core::worker::{AcquiredRecord, WorkerEngine};
 use flumen_io::IoBackend;
 use flumen_model::Offset;
-use flumen_wire::{AlterTopicRequest, Settlement, Verdict};
+use flumen_wire::{AcknowledgeType, Acknowledgement, AlterTopicRequest};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,10 +59,10 @@ impl Pool {
         self.jobs.iter().map(|job| (job.record.offset.0, job.deliveries)).collect()
     }
 
-    async fn acknowledge_all(&mut self, verdict: Verdict) {
+    async fn acknowledge_all(&mut self, verdict: AcknowledgeType) {
         for job in std::mem::take(&mut self.jobs) {
             let first = job.record.offset;
-            let ranges = vec![Settlement { first, end: first.plus(1), verdict }];
+            let ranges = vec![Acknowledgement { first, end: first.plus(1), verdict }];
             self.acknowledger.act(|engine, now| engine.acknowledge_ranges(job.raft_group, ranges, now));
         }
         self.nodes.backend.sleep(SECOND).await;
@@ -105,7 +105,7 @@ fn a_crash_makes_no_dead_letter_of_a_failed_job_that_ran_beside_another() {
         let mut pool = Pool::start(&nodes, 1);
         for _ in 0..2 {
             pool.poll(5 * SECOND, 2).await;
-            pool.acknowledge_all(Verdict::Release(None)).await;
+            pool.acknowledge_all(AcknowledgeType::Release(None)).await;
         }
         pool.poll(5 * SECOND, 2).await;
         assert_eq!(pool.held(), [(0, 3), (1, 3)]);
@@ -162,7 +162,7 @@ fn a_last_delivery_beside_a_job_that_does_not_end_makes_no_dead_letter() {
         produce(&nodes).await;
         let mut pool = Pool::start(&nodes, 4);
         pool.poll(5 * SECOND, 1).await;
-        other.acknowledge_all(Verdict::Return).await;
+        other.acknowledge_all(AcknowledgeType::Return).await;
         other.crash().await;
         pool.poll(40 * SECOND, 2).await;
         assert_eq!(pool.held(), [(1, 1), (0, 3)]);

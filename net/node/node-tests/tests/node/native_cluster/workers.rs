@@ -11,8 +11,8 @@ use flumen_io::IoBackend;
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{Code, Offset, RaftGroupId, UnixMillis};
 use flumen_wire::{
-    Acks, CreateTopicRequest, MetadataRequest, ProduceRequest, SettleRequest, Settlement, TakeRequest,
-    Verdict,
+    AcknowledgeRequest, AcknowledgeType, Acknowledgement, Acks, AcquireRequest, CreateTopicRequest,
+    MetadataRequest, ProduceRequest,
 };
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -29,8 +29,8 @@ async fn leader(nodes: &Nodes, alive: &[usize]) -> (usize, Rc<NativeClient>, Raf
     (node, connection, partition.group)
 }
 
-fn take(raft_group: RaftGroupId, records_max: u32) -> TakeRequest {
-    TakeRequest { groups: vec![raft_group], worker: 1, records_max, bytes_max: 65536, wait_ms: 1000 }
+fn take(raft_group: RaftGroupId, records_max: u32) -> AcquireRequest {
+    AcquireRequest { groups: vec![raft_group], worker: 1, records_max, bytes_max: 65536, wait_ms: 1000 }
 }
 
 #[test]
@@ -48,13 +48,13 @@ fn after_a_failover_acquired_records_are_redelivered_and_accepted_ones_are_not()
             }
             let taken = call_with_retry(&nodes, &connection, &take(raft_group, 4)).await.unwrap();
             assert_eq!((taken.lent[0].first, taken.lent[0].end), (Offset(0), Offset(4)));
-            let accept = |first: u64, end: u64| SettleRequest {
+            let accept = |first: u64, end: u64| AcknowledgeRequest {
                 group: raft_group,
                 worker: 1,
-                settlements: vec![Settlement {
+                settlements: vec![Acknowledgement {
                     first: Offset(first),
                     end: Offset(end),
-                    verdict: Verdict::Accept,
+                    verdict: AcknowledgeType::Accept,
                 }],
             };
             call_with_retry(&nodes, &connection, &accept(1, 3)).await.unwrap();
@@ -103,8 +103,8 @@ fn dead_letters_are_replicated_on_full_disks_until_half_of_the_free_space_is_use
             let (any, _) = nodes.home(0, "jobs").await;
             assert_eq!(any.call(&produce).await.unwrap_err().code, Code::DiskFull);
             let (first, end) = (Offset(offset), Offset(offset + 1));
-            let settlements = vec![Settlement { first, end, verdict: Verdict::Reject }];
-            let reject = SettleRequest { group: raft_group, worker: 1, settlements };
+            let settlements = vec![Acknowledgement { first, end, verdict: AcknowledgeType::Reject }];
+            let reject = AcknowledgeRequest { group: raft_group, worker: 1, settlements };
             for (node, shard) in (0..3).flat_map(|node| [(node, 0), (node, 1)]) {
                 let connection =
                     NativeClient::connect_newest_to(&nodes.backend, nodes.native(node), shard).await;
@@ -134,11 +134,18 @@ fn a_leader_whose_clock_is_ahead_does_not_postpone_a_retry_for_its_successor() {
         nodes.world(ahead).set_wall_clock(8 * 86_400_000, 0);
         nodes.backend.sleep(Duration::from_secs(6)).await;
         call_with_retry(&nodes, &connection, &take(raft_group, 1)).await.unwrap();
-        let settlements =
-            vec![Settlement { first: Offset(0), end: Offset(1), verdict: Verdict::Release(Some(500)) }];
-        call_with_retry(&nodes, &connection, &SettleRequest { group: raft_group, worker: 1, settlements })
-            .await
-            .unwrap();
+        let settlements = vec![Acknowledgement {
+            first: Offset(0),
+            end: Offset(1),
+            verdict: AcknowledgeType::Release(Some(500)),
+        }];
+        call_with_retry(
+            &nodes,
+            &connection,
+            &AcknowledgeRequest { group: raft_group, worker: 1, settlements },
+        )
+        .await
+        .unwrap();
         nodes.kill(ahead);
 
         let alive: Vec<usize> = (0..3).filter(|node| *node != ahead).collect();
@@ -166,16 +173,17 @@ fn after_a_failover_only_the_keys_of_running_jobs_wait() {
 
         let (_, new, _) = leader(&nodes, &Vec::from_iter((0..3).filter(|node| *node != dies))).await;
         let settle = async |worker, first: Offset, verdict| {
-            let settlements = vec![Settlement { first, end: first.plus(1), verdict }];
-            call_with_retry(&nodes, &new, &SettleRequest { group, worker, settlements }).await.unwrap();
+            let settlements = vec![Acknowledgement { first, end: first.plus(1), verdict }];
+            call_with_retry(&nodes, &new, &AcknowledgeRequest { group, worker, settlements }).await.unwrap();
         };
-        let other = TakeRequest { worker: 2, ..take(group, 1) };
+        let other = AcquireRequest { worker: 2, ..take(group, 1) };
         let mut deliveries = Vec::new();
         for second in 0..16 {
-            settle(1, Offset(0), if second < 15 { Verdict::Renew } else { Verdict::Accept }).await;
+            settle(1, Offset(0), if second < 15 { AcknowledgeType::Renew } else { AcknowledgeType::Accept })
+                .await;
             if let Some(job) = call_with_retry(&nodes, &new, &other).await.unwrap().lent.pop() {
                 deliveries.push((job.first.0, job.deliveries, second));
-                settle(2, job.first, Verdict::Accept).await;
+                settle(2, job.first, AcknowledgeType::Accept).await;
             }
         }
         assert!(matches!(deliveries[..], [(2, 1, 0), (1, 1, 5..=10), (3, 1, 15)]), "{deliveries:?}");
@@ -187,7 +195,7 @@ async fn connect_to_leader(nodes: &Nodes, raft_group: RaftGroupId) -> Rc<NativeC
     nodes.backend.sleep(Duration::from_secs(1)).await;
     for (node, shard) in (0..3).flat_map(|node| [(node, 0), (node, 1)]) {
         let connection = NativeClient::connect_newest_to(&nodes.backend, nodes.native(node), shard).await;
-        let take = TakeRequest { wait_ms: 0, ..take(raft_group, 1) };
+        let take = AcquireRequest { wait_ms: 0, ..take(raft_group, 1) };
         if connection.call(&take).await.is_ok() {
             return connection;
         }
@@ -211,8 +219,12 @@ async fn queue_with_two_failed_records(nodes: &Nodes, order: &str) -> Vec<(RaftG
         connection.call(&produce).await.unwrap();
         for _ in 0..2 {
             connection.call(&take(group, 1)).await.unwrap();
-            let release = Settlement { first: Offset(0), end: Offset(1), verdict: Verdict::Release(None) };
-            connection.call(&SettleRequest { group, worker: 1, settlements: vec![release] }).await.unwrap();
+            let release =
+                Acknowledgement { first: Offset(0), end: Offset(1), verdict: AcknowledgeType::Release(None) };
+            connection
+                .call(&AcknowledgeRequest { group, worker: 1, settlements: vec![release] })
+                .await
+                .unwrap();
         }
         leaders.push((group, connection));
     }

@@ -5,7 +5,7 @@ use crate::share_groups::fixture::{ACCEPT, Fixture, Member, QUEUE, TOPIC};
 use flumen_io::IoBackend;
 use flumen_model::security::Operation::Read;
 use flumen_model::security::ResourceType::{Group, Topic};
-use flumen_wire::{CreateTopicRequest, TakeRequest};
+use flumen_wire::{AcquireRequest, CreateTopicRequest};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -83,7 +83,7 @@ fn a_native_worker_whose_user_is_deleted_keeps_its_job_until_the_lock_ends() {
         let fixture = queue(&nodes).await;
         let workers = [nodes.native(1, 0, "app").await, nodes.native(1, 1, "app").await];
         let groups = workers[0].groups(TOPIC).await;
-        let take = TakeRequest { groups, worker: 1, records_max: 21, bytes_max: 4096, wait_ms: 1000 };
+        let take = AcquireRequest { groups, worker: 1, records_max: 21, bytes_max: 4096, wait_ms: 1000 };
         let taken = [workers[0].call(&take).await, workers[1].call(&take).await];
         assert_eq!(taken.iter().flatten().flat_map(|reply| &reply.lent).count(), 1, "{taken:?}");
         nodes.delete_user("app").await;

@@ -75,7 +75,7 @@ fn an_aborted_job_never_runs_and_leaves_the_queue_empty() {
         };
         let jobs = worker.call(&acquire).await.unwrap();
         assert_eq!(Vec::from_iter(jobs.lent.iter().map(|run| (run.first.0, run.end.0))), [(2, 3)]);
-        let settlements = vec![flumen_wire::Settlement {
+        let settlements = vec![flumen_wire::Acknowledgement {
             first: Offset(2),
             end: Offset(3),
             verdict: AcknowledgeType::Accept,

@@ -73,8 +73,8 @@ fn a_pipeline_of_requests_for_committed_offsets_builds_few_replies_at_once() {
             metadata: "m".repeat(1_000),
         };
         let positions = client.create("wide", 30).await.into_iter().map(position).collect();
-        client.call(&CommitPositionsRequest { subscription: "s".into(), positions }).await.unwrap();
-        let frame = request(0, &FetchPositionsRequest { subscription: "s".into() });
+        client.call(&CommitOffsetsRequest { subscription: "s".into(), positions }).await.unwrap();
+        let frame = request(0, &FetchOffsetsRequest { subscription: "s".into() });
         let peak = peak_of_pipeline(&backend, 500, &frame).await;
         assert!(peak < 4 << 20, "{peak} bytes");
     });
@@ -120,7 +120,7 @@ fn large_requests_that_wait_are_not_all_read() {
         let settings = vec![("queue".into(), "true".into())];
         client.call(&CreateTopicRequest { name: "jobs".into(), partitions: 1, settings }).await.unwrap();
         let groups = client.groups("jobs").await.repeat(10_000);
-        let take = TakeRequest { groups, worker: 1, records_max: 1, bytes_max: 1, wait_ms: 60_000 };
+        let take = AcquireRequest { groups, worker: 1, records_max: 1, bytes_max: 1, wait_ms: 60_000 };
         let mut frames = BytesMut::new();
         encode_opening(0, &HelloRequest::following("test", None), &mut frames).unwrap();
         frames.extend_from_slice(&request(0, &take).repeat(100));

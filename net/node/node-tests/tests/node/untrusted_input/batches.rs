@@ -128,10 +128,10 @@ fn unknown_and_internal_raft_groups_are_rejected() {
             assert_eq!(described.groups[0].error, Some(Code::UnknownTopic));
             let position =
                 Position { group: raft_group, offset: Offset(1), leader_epoch: 0, metadata: String::new() };
-            let commit = CommitPositionsRequest { subscription: "s".into(), positions: vec![position] };
+            let commit = CommitOffsetsRequest { subscription: "s".into(), positions: vec![position] };
             assert_eq!(connection.call(&commit).await.unwrap_err().code, Code::UnknownTopic);
         }
-        let none = CommitPositionsRequest { subscription: "../x".into(), positions: vec![] };
+        let none = CommitOffsetsRequest { subscription: "../x".into(), positions: vec![] };
         assert_eq!(connection.call(&none).await.unwrap_err().code, Code::InvalidName);
         for name in ["", ".", "..", "a/b", "naïve", &"n".repeat(250)] {
             let create = CreateTopicRequest { name: name.into(), partitions: 1, settings: vec![] };

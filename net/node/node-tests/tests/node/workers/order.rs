@@ -58,7 +58,7 @@ impl Jobs {
 
     /// The offsets and delivery counts of one acquisition.
     pub(super) async fn take(&self, wait_ms: u32) -> Vec<(u64, u8)> {
-        let TakeReply { lent: ranges, batches, .. } = self.worker.acquire(1000, wait_ms).await;
+        let AcquireReply { lent: ranges, batches, .. } = self.worker.acquire(1000, wait_ms).await;
         Batches::new(&batches).for_each(|batch| batch.check_crc().unwrap());
         ranges
             .iter()
@@ -73,7 +73,7 @@ impl Jobs {
     /// The ready, blocked and scheduled jobs.
     pub(super) async fn counts(&self) -> [u64; 3] {
         let reply =
-            self.worker.connection.call_node(&CountJobsRequest { groups: vec![self.place.0] }).await.unwrap();
+            self.worker.connection.call(&CountJobsRequest { groups: vec![self.place.0] }).await.unwrap();
         [reply.queues[0].ready, reply.blocked, reply.scheduled]
     }
 

@@ -225,7 +225,7 @@ fn a_job_lives_from_the_cancellation_of_its_unread_predecessor() {
             cancels: true,
             ..all
         };
-        jobs.worker.connection.call_node(&one).await.unwrap();
+        jobs.worker.connection.call(&one).await.unwrap();
     });
 }
 

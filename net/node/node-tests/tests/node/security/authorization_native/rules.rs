@@ -8,7 +8,8 @@ use flumen_model::node::transactions::ProducerEpoch;
 use flumen_model::security::{
     Acl, CLUSTER_NAME, Operation, Permission, QuotaEntity, QuotaKind, QuotaName, ResourceType,
 };
-use flumen_wire::node::{self, AnyRequest as R, FrameKind as K};
+use flumen_wire::node::{self};
+use flumen_wire::{AnyRequest as R, FrameKind as K};
 
 type Right = (Operation, ResourceType, &'static str);
 
@@ -28,7 +29,7 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
     let positions = vec![committed(group)];
     let filter = AclFilter { principal: Some(text("User:other")), ..AclFilter::default() };
     let delete = |name| R::DeleteTopic(DeleteTopicRequest { name: text(name) });
-    let order = |order| R::Order(AdminOperationRequest { order });
+    let order = |order| R::AdminOperation(AdminOperationRequest { order });
     let readers = |is_reader| R::Readers(ReadersRequest { subscription: text("g"), is_reader });
     let list = || R::ListSubscriptions(ListSubscriptionsRequest {});
     let id = text("x");
@@ -37,9 +38,14 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
     match kind {
         // Every connection of this test makes the first two without rights, and Credit has no reply to look
         // at.
-        K::Hello | K::Authenticate | K::Credit | K::Push | K::PushEnd | K::Led | K::Skip | K::Compacted => {
-            Vec::new()
-        }
+        K::Hello
+        | K::Authenticate
+        | K::Credit
+        | K::Push
+        | K::PushEnd
+        | K::LeaderUpdates
+        | K::Skip
+        | K::Compacted => Vec::new(),
         K::CheckRight => {
             let resource_type = ResourceType::Topic;
             let name = Some(text("t"));
@@ -111,10 +117,11 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::DeleteTopic => {
             [needs(delete("a"), &[(Delete, Topic, "a")]), on_cluster(delete("b"), Delete)].concat()
         }
-        K::Take => needs(R::Take(acquire(queue, 0)), &worker),
-        K::Settle => {
-            needs(R::Settle(AcknowledgeRequest { group: queue, worker: 1, settlements: Vec::new() }), &worker)
-        }
+        K::Acquire => needs(R::Acquire(acquire(queue, 0)), &worker),
+        K::Acknowledge => needs(
+            R::Acknowledge(AcknowledgeRequest { group: queue, worker: 1, settlements: Vec::new() }),
+            &worker,
+        ),
         K::DescribeDelivery => {
             let request = node::DescribeDeliveryRequest { raft_group: queue, offset: Offset(0) };
             needs(R::DescribeDelivery(request), &worker)
@@ -147,15 +154,15 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::DescribeQueues => {
             needs(R::DescribeQueues(DescribeQueuesRequest { groups: vec![queue] }), &[(Describe, Topic, "q")])
         }
-        K::CommitPositions => {
-            needs(R::CommitPositions(CommitOffsetsRequest { subscription, positions }), &consumer)
+        K::CommitOffsets => {
+            needs(R::CommitOffsets(CommitOffsetsRequest { subscription, positions }), &consumer)
         }
         K::CommitAsMember => {
             let request = CommitAsMemberRequest { subscription, member: text(""), epoch: -1, positions };
             needs(R::CommitAsMember(request), &consumer)
         }
-        K::FetchPositions => needs(
-            R::FetchPositions(FetchOffsetsRequest { subscription }),
+        K::FetchOffsets => needs(
+            R::FetchOffsets(FetchOffsetsRequest { subscription }),
             &[(Describe, Group, "g"), (Describe, Topic, "t")],
         ),
         K::ListSubscriptions => [on_group(list(), Describe), on_cluster(list(), Describe)].concat(),
@@ -222,7 +229,7 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
             AlterConfigs,
         ),
         K::Status => on_cluster(R::Status(StatusRequest {}), Describe),
-        K::Order => [
+        K::AdminOperation => [
             on_cluster(order(AdminOperation::Look), Describe),
             on_cluster(order(AdminOperation::StopBalance), Alter),
         ]
@@ -293,7 +300,7 @@ async fn is_served(client: &NativeClient, request: &R) -> bool {
         ) => false,
         // A standalone node refuses these after it has authorized them.
         Some(Code::Unsupported | Code::InvalidRequest)
-            if matches!(request, R::Order(_) | R::Recover(_) | R::Mirror(_) | R::Tiering(_)) =>
+            if matches!(request, R::AdminOperation(_) | R::Recover(_) | R::Mirror(_) | R::Tiering(_)) =>
         {
             true
         }
@@ -313,26 +320,27 @@ fn error_in(kind: K, reply: &Bytes) -> Option<Code> {
     Code::from_number(u16::from_le_bytes([reply[0], reply[1]])).or_else(|| match kind {
         K::Metadata => missing(decode_reply::<MetadataRequest>(reply).unwrap().topics.is_empty()),
         K::Routes => missing(decode_reply::<RoutesRequest>(reply).unwrap().topics.is_empty()),
-        K::FetchPositions => {
-            missing(decode_reply::<FetchOffsetsRequest>(reply).unwrap().positions.is_empty())
-        }
+        K::FetchOffsets => missing(decode_reply::<FetchOffsetsRequest>(reply).unwrap().positions.is_empty()),
         K::ListSubscriptions => {
             missing(decode_reply::<ListSubscriptionsRequest>(reply).unwrap().names.is_empty())
         }
         K::ListTransactions => missing(
-            node::decode_reply::<node::ListTransactionsRequest>(reply).unwrap().transactions.is_empty(),
+            flumen_wire::decode_reply::<node::ListTransactionsRequest>(reply)
+                .unwrap()
+                .transactions
+                .is_empty(),
         ),
-        K::DescribeHealth => {
-            missing(node::decode_reply::<node::DescribeHealthRequest>(reply).unwrap().partitions.is_empty())
-        }
-        K::PreviewRetention => {
-            missing(node::decode_reply::<node::PreviewRetentionRequest>(reply).unwrap().partitions.is_empty())
-        }
-        K::DescribeGaps => {
-            missing(node::decode_reply::<node::DescribeGapsRequest>(reply).unwrap().partitions.is_empty())
-        }
+        K::DescribeHealth => missing(
+            flumen_wire::decode_reply::<node::DescribeHealthRequest>(reply).unwrap().partitions.is_empty(),
+        ),
+        K::PreviewRetention => missing(
+            flumen_wire::decode_reply::<node::PreviewRetentionRequest>(reply).unwrap().partitions.is_empty(),
+        ),
+        K::DescribeGaps => missing(
+            flumen_wire::decode_reply::<node::DescribeGapsRequest>(reply).unwrap().partitions.is_empty(),
+        ),
         K::Describe => decode_reply::<DescribeRequest>(reply).unwrap().groups[0].error,
-        K::CountJobs => node::decode_reply::<node::CountJobsRequest>(reply).unwrap().queues[0].error,
+        K::CountJobs => flumen_wire::decode_reply::<node::CountJobsRequest>(reply).unwrap().queues[0].error,
         K::DescribeQueues => decode_reply::<DescribeQueuesRequest>(reply).unwrap().queues[0].error,
         _ => None,
     })
@@ -368,7 +376,7 @@ fn every_request_kind_needs_exactly_its_rights() {
                 admin.call_node(&node::CreateAclsRequest { acls }).await.unwrap();
             }
         };
-        for (request, rights) in node::KINDS.iter().flat_map(|row| cases(row.kind, group, queue)) {
+        for (request, rights) in flumen_wire::KINDS.iter().flat_map(|row| cases(row.kind, group, queue)) {
             let Some(rights) = rights else {
                 grant(vec![acl("app", All, Topic, "*"), acl("app", All, Cluster, CLUSTER_NAME)]).await;
                 assert!(!is_served(&app, &request).await && is_served(&admin, &request).await, "{request:?}");

@@ -5,7 +5,8 @@ use crate::common::kafka::produce;
 use crate::common::{batch, raw};
 use flumen_kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use flumen_model::security::{Operation, ResourceType};
-use flumen_wire::node::{AuthenticateRequest, encode_request};
+use flumen_wire::encode_request;
+use flumen_wire::node::AuthenticateRequest;
 use flumen_wire::{Acks, FrameKind, ProduceRequest};
 
 async fn gets_versions(client: &KafkaClient) -> bool {
