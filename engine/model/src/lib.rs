@@ -9,8 +9,6 @@ pub mod copy;
 pub mod error;
 #[doc(hidden)]
 pub mod fuzz_targets;
-#[doc(hidden)]
-pub mod hex;
 pub mod ids;
 pub mod limits;
 #[doc(hidden)]
@@ -19,6 +17,8 @@ pub mod partitioner;
 mod pieces;
 pub mod records;
 pub mod security;
+#[doc(hidden)]
+pub mod text;
 mod time;
 pub mod topic;
 pub mod units;
@@ -26,6 +26,9 @@ pub mod units;
 #[cfg_attr(not(feature = "compression"), allow(unreachable_pub))]
 mod varint;
 
+/// Hexadecimal text: written in lower case, and read in either case.
+#[doc(hidden)]
+pub use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 pub use error::{Code, Error, Kind, Result};
 pub use ids::*;
 pub use pieces::Pieces;

@@ -29,7 +29,7 @@ pub fn principal_of(name: &str) -> String {
 
 /// The name in a principal, without its `User:` prefix.
 pub fn name_of(principal: &str) -> &str {
-    principal.strip_prefix(USER_PREFIX).unwrap_or(principal)
+    principal.trim_prefix(USER_PREFIX)
 }
 
 /// Declares an enum whose variants have a stable number and a name.

@@ -1,5 +1,8 @@
 //! Parsers for human-readable sizes and durations: `64MiB`, `10GB`, `1.5 GiB`, `7d`, `1h30m`.
 
+use jiff::SpanRelativeTo;
+use jiff::fmt::friendly::SpanParser;
+
 /// The units in which sizes are printed.
 pub const SIZES: [(&str, u64); 5] =
     [("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("TiB", 1 << 40)];
@@ -54,21 +57,19 @@ pub fn mib(text: &str) -> Option<u64> {
 
 /// Parses a duration into milliseconds. A number without a unit is in milliseconds.
 pub fn millis(text: &str) -> Option<u64> {
-    let mut rest = text.trim();
-    let mut sum = 0_u64;
-    if let (number, "", "") = term(rest) {
-        return scale(number, 1);
+    let text = text.trim();
+    // One number with a short unit is the form in configuration files, and may exceed the 20,000 years of a
+    // `Span`.
+    if let (number, unit, "") = term(text)
+        && let Some((_, factor)) = DURATIONS_MS.iter().chain(&[("", 1)]).find(|(name, _)| *name == unit)
+    {
+        return scale(number, *factor);
     }
-    while !rest.is_empty() {
-        let (number, unit, after) = term(rest);
-        let is_word =
-            ["sec", "second", "min", "minute", "hour", "day", "week"].contains(&unit.trim_end_matches('s'));
-        let unit = if is_word { &unit[..1] } else { unit };
-        let (_, factor) = DURATIONS_MS.iter().find(|(name, _)| *name == unit)?;
-        sum = sum.checked_add(scale(number, *factor)?)?;
-        rest = after;
-    }
-    Some(sum)
+    // The library reads a comma as a decimal point, which would make `1,000ms` one millisecond.
+    let span = SpanParser::new().parse_span(text).ok().filter(|_| !text.contains(','))?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    // Rounding would turn `500us` into 0, which disables many settings.
+    u64::try_from(duration.as_millis()).ok().filter(|_| duration.subsec_nanos() % 1_000_000 == 0)
 }
 
 #[cfg(test)]
@@ -93,7 +94,11 @@ mod tests {
             ("1.5h", 5_400_000),
             ("7 days", 604_800_000),
             ("2min 1s", 121_000),
+            ("1w 2d", 777_600_000),
+            ("1.5d", 129_600_000),
             ("5", 5),
+            ("1_000", 1000),
+            ("9223372036854775807ms", i64::MAX as u64),
         ] {
             assert_eq!(millis(text), Some(expected), "{text}");
         }
@@ -104,7 +109,8 @@ mod tests {
         for text in ["", "1.5", "1.000MB", "1,5GB", "-1", "GB", "1GB2", "99999999TiB"] {
             assert_eq!(bytes(text), None, "{text}");
         }
-        for text in ["", "1M", "1 month", "1h30", "1 000", "h", "1.2.3s"] {
+        for text in ["", "1M", "1 month", "1h30", "1 000", "h", "1.2.3s", "1,000ms", "500us", "-5m", "5m ago"]
+        {
             assert_eq!(millis(text), None, "{text}");
         }
     }

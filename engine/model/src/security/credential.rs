@@ -1,7 +1,7 @@
 //! The SCRAM verifiers that a cluster stores instead of passwords (RFC 5802).
 
 use super::numbered;
-use crate::{Code, Error, Result, hex};
+use crate::{Code, Error, HEX, Result};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -69,7 +69,7 @@ impl ScramCredential {
     /// One line for a file: the mechanism and iterations, then the salt and both keys in hexadecimal.
     pub fn to_text(&self) -> String {
         let [salt, stored_key, server_key] =
-            [&self.salt, &self.stored_key, &self.server_key].map(|bytes| hex::encode(bytes));
+            [&self.salt, &self.stored_key, &self.server_key].map(|bytes| HEX.encode(bytes));
         format!("{} {} {salt} {stored_key} {server_key}", self.mechanism, self.iterations)
     }
 
@@ -83,9 +83,9 @@ impl ScramCredential {
             let credential = ScramCredential {
                 mechanism: words.next()?.parse().ok()?,
                 iterations: words.next()?.parse().ok()?,
-                salt: hex::decode(words.next()?)?,
-                stored_key: hex::decode(words.next()?)?,
-                server_key: hex::decode(words.next()?)?,
+                salt: HEX.decode(words.next()?.as_bytes()).ok()?,
+                stored_key: HEX.decode(words.next()?.as_bytes()).ok()?,
+                server_key: HEX.decode(words.next()?.as_bytes()).ok()?,
             };
             words.next().is_none().then_some(credential)
         };

@@ -71,7 +71,7 @@ impl Job {
             deliveries: job.deliveries,
             due: job.due.map(|due| due.0),
             key: job.has_key.then(|| String::from_utf8_lossy(&job.key).into_owned()),
-            key_hex: str::from_utf8(&job.key).is_err().then(|| flumen_model::hex::encode(&job.key)),
+            key_hex: str::from_utf8(&job.key).is_err().then(|| flumen_model::HEX.encode(&job.key)),
         }
     }
 }

@@ -133,7 +133,7 @@ impl Serialize for Text<'_> {
         match std::str::from_utf8(self.0) {
             Ok(text) => serializer.serialize_str(text),
             Err(_) => {
-                let hex = flumen_model::hex::encode(self.0);
+                let hex = flumen_model::HEX.encode(self.0);
                 Hex { hex }.serialize(serializer)
             }
         }

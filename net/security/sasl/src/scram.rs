@@ -48,5 +48,5 @@ fn encode(value: impl AsRef<[u8]>) -> String {
 
 /// Hexadecimal digits, which every client's parser accepts in a nonce.
 pub(crate) fn nonce_text(random: [u8; crate::NONCE_BYTES]) -> String {
-    flumen_model::hex::encode(&random)
+    flumen_model::HEX.encode(&random)
 }

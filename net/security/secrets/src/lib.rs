@@ -20,7 +20,7 @@ use crate::oauth::ProviderKeys;
 use flumen_access::{LoginConfig, NodeSecurity};
 use flumen_config::Config;
 use flumen_model::security::ScramCredential;
-use flumen_model::{Code, Error, Result, hex};
+use flumen_model::{Code, Error, HEX, Result};
 use flumen_node::{PeerSecrets, SecurityConfig};
 use flumen_tls::random_bytes;
 use peer_secrets::SecretFiles;
@@ -63,7 +63,7 @@ impl Security {
         for name in [KEY, certificates::MANAGED_KEY, PEER_SECRET, ACCEPTED_SECRETS, ADMIN_VERIFIERS] {
             warn_if_public(&folder.join(name));
         }
-        let local_token = hex::encode(&random_bytes::<32>());
+        let local_token = HEX.encode(&random_bytes::<32>());
         let oauth = config.oauth().as_ref().map(ProviderKeys::start).transpose()?;
         let keytab = kerberos::KeytabFile::open(config)?;
         let settings = config.login_settings();

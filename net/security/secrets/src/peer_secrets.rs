@@ -2,7 +2,7 @@
 
 use super::{invalid, read_text};
 use crate::file_names::{ACCEPTED_SECRETS, PEER_SECRET};
-use flumen_model::{Result, hex};
+use flumen_model::{HEX, Result};
 use flumen_node::{Secret, SecurityConfig};
 use ring::hmac;
 use std::path::Path;
@@ -30,7 +30,7 @@ impl SecretFiles {
                 .map_err(|error| invalid(format!("{}: {}", path.display(), error.message)))
         };
         let probe_token = |secret: &&str| {
-            hex::encode(
+            HEX.encode(
                 hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), PROBE_LABEL).as_ref(),
             )
         };

@@ -52,7 +52,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         return format!("{keyword}={}", escape(&text));
     }
     let der = value.to_der_vec().unwrap_or_else(|_| value.data.to_vec());
-    let hex = flumen_model::hex::encode(&der);
+    let hex = flumen_model::HEX.encode(&der);
     format!("{}=#{hex}", keyword.unwrap_or(&oid))
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use flumen_client::{Header, NewRecord};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
-use flumen_model::{Code, Error, PartitionNumber, Result, UnixMillis, hex};
+use flumen_model::{Code, Error, HEX, PartitionNumber, Result, UnixMillis};
 use serde::de::{self, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -65,7 +65,7 @@ impl<'de> Visitor<'de> for TextVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> std::result::Result<Text, A::Error> {
         if map.next_key::<String>()?.as_deref() == Some("hex")
-            && let Some(bytes) = hex::decode(&map.next_value::<String>()?)
+            && let Ok(bytes) = HEX.decode(map.next_value::<String>()?.as_bytes())
             && map.next_key::<IgnoredAny>()?.is_none()
         {
             return Ok(Text(bytes.into()));

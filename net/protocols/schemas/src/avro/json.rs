@@ -60,7 +60,7 @@ pub(super) fn write(value: &Value, schema: &Schema, names: &NamesRef<'_>, out: &
 
 pub(super) fn write_bytes(bytes: &[u8], out: &mut Output) -> Result<()> {
     out.check_fits(2 * bytes.len())?;
-    out.value(&json!({ "hex": flumen_model::hex::encode(bytes) }))
+    out.value(&json!({ "hex": flumen_model::HEX.encode(bytes) }))
 }
 
 fn write_scalar(value: &Value, out: &mut Output) -> Result<()> {

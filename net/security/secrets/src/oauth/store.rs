@@ -1,6 +1,6 @@
 //! The copy of the identity provider's keys in the data directory, for a start while the provider is down.
 
-use flumen_model::{UnixMillis, hex};
+use flumen_model::{HEX, UnixMillis};
 use flumen_sasl::KeySet;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ impl KeyStore {
     pub(super) fn new(data: &Path, url: &str) -> KeyStore {
         KeyStore {
             path: data.join("oauth-keys.json"),
-            source: hex::encode(digest(&SHA256, url.as_bytes()).as_ref()),
+            source: HEX.encode(digest(&SHA256, url.as_bytes()).as_ref()),
         }
     }
 

@@ -2,7 +2,7 @@
 //! types open, so one spelling can stand for several subjects.
 
 use super::{KEYWORDS, escape};
-use flumen_model::hex;
+use flumen_model::HEX;
 use std::collections::BTreeSet;
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 
@@ -102,7 +102,7 @@ impl Attribute<'_> {
             Some(keyword) => format!("{keyword}={}", escape(value)),
             None => format!(
                 "{oid}=#{}",
-                hex::encode(&Any::from_tag_and_data(tag, value.as_bytes()).to_der_vec().unwrap_or_default())
+                HEX.encode(&Any::from_tag_and_data(tag, value.as_bytes()).to_der_vec().unwrap_or_default())
             ),
         }
     }

@@ -112,5 +112,5 @@ fn failed(path: &Path, error: &io::Error) -> Error {
 
 /// `N` secure random bytes in hexadecimal, which no settings format needs to escape.
 pub(super) fn random_hex<const N: usize>() -> String {
-    flumen_model::hex::encode(&flumen_tls::random_bytes::<N>())
+    flumen_model::HEX.encode(&flumen_tls::random_bytes::<N>())
 }

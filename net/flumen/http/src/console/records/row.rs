@@ -2,7 +2,7 @@
 
 use super::SharedDecoder;
 use flumen_model::records::Record;
-use flumen_model::{Code, Error, Result, hex};
+use flumen_model::{Code, Error, HEX, Result};
 use flumen_schemas::{Decoded, Part};
 use regex::bytes::{Regex, RegexBuilder};
 use serde::Serialize;
@@ -37,7 +37,7 @@ impl Excerpt {
     fn of(bytes: &[u8], limit: usize) -> Excerpt {
         let text = as_text(bytes);
         let shown = text.map_or_else(
-            || hex::encode(&bytes[..limit.min(bytes.len())]),
+            || HEX.encode(&bytes[..limit.min(bytes.len())]),
             |text| text[..text.floor_char_boundary(limit)].to_owned(),
         );
         Excerpt {
@@ -71,7 +71,7 @@ fn is_key(stored: &[u8], typed: &str) -> bool {
     stored == typed.as_bytes()
         || (digits.len() == 2 * stored.len()
             && as_text(stored).is_none()
-            && hex::encode(stored).eq_ignore_ascii_case(digits))
+            && HEX.encode(stored).eq_ignore_ascii_case(digits))
 }
 
 /// Whether a decoded key is the typed one. A string needs no quotes.
