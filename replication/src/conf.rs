@@ -96,7 +96,7 @@ impl Conf {
         let mut lists = [&self.voters[..], &self.learners, &self.voters_outgoing];
         std::iter::from_fn(move || {
             let next = *lists.iter().filter_map(|list| list.first()).min()?;
-            lists.iter_mut().for_each(|list| *list = list.strip_prefix(&[next]).unwrap_or(list));
+            lists.iter_mut().for_each(|list| *list = list.trim_prefix(&[next]));
             Some(next)
         })
     }
@@ -154,9 +154,8 @@ impl Conf {
     /// # Errors
     /// The first violated invariant.
     pub fn check(&self) -> Result<(), ConfError> {
-        let sorted = |list: &[ReplicaId]| {
-            list.windows(2).all(|w| w[0] < w[1]) && list.first() != Some(&ReplicaId::NONE)
-        };
+        let sorted =
+            |list: &[ReplicaId]| list.is_sorted_by(|a, b| a < b) && list.first() != Some(&ReplicaId::NONE);
         let lists = [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next];
         let rule = |kept: bool, why: &'static str| if kept { Ok(()) } else { Err(ConfError::Rule(why)) };
         rule(

@@ -126,9 +126,9 @@ impl Restored {
     }
 
     fn check_terms(&self) -> Result<(), RestoredError> {
-        let ordered = self.terms.windows(2).find(|w| !(w[0].0 < w[1].0 && w[0].1 <= w[1].1));
-        if let Some(pair) = ordered {
-            return Err(RestoredError::Terms(pair[1].0));
+        let unordered = self.terms.array_windows().find(|[a, b]| !(a.0 < b.0 && a.1 <= b.1));
+        if let Some([_, (index, _)]) = unordered {
+            return Err(RestoredError::Terms(*index));
         }
         let newest = self.terms.last().copied().unwrap_or((self.start.index, self.start.term));
         if newest.0 > self.last.0 || newest.1 != self.last.1 {

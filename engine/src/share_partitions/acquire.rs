@@ -479,7 +479,7 @@ impl<B: IoBackend> SharePartitions<B> {
 /// Checks that the ranges are ordered and disjoint, and no more than can be acquired at once.
 fn check_acknowledgements(acknowledgements: &[(Range<Offset>, AcknowledgeType)]) -> Result<()> {
     let is_in_order = acknowledgements.iter().all(|(range, _)| range.start < range.end)
-        && acknowledgements.windows(2).all(|two| two[0].0.end <= two[1].0.start);
+        && acknowledgements.array_windows().all(|[first, next]| first.0.end <= next.0.start);
     if is_in_order && acknowledgements.len() as u64 <= SHARE_WINDOW_RECORDS {
         return Ok(());
     }

@@ -12,7 +12,7 @@ pub(crate) struct LostRanges {
 impl LostRanges {
     /// Validates the ranges from a checkpoint; `None` if any is empty, or if they are adjacent or unsorted.
     pub(crate) fn from_ranges(ranges: Vec<(u64, u64)>) -> Option<LostRanges> {
-        let apart = ranges.windows(2).all(|pair| pair[0].1 < pair[1].0);
+        let apart = ranges.array_windows().all(|[(_, end), (start, _)]| end < start);
         let is_valid = apart && ranges.iter().all(|&(from, to)| from < to && to <= i64::MAX as u64);
         is_valid.then_some(LostRanges { ranges })
     }
