@@ -3,7 +3,7 @@
 //! never affect behavior.
 
 /// The log target of the markers.
-pub const TARGET: &str = "flumen_log::ways";
+pub const TARGET: &str = module_path!();
 
 /// All markers.
 pub const ALL: &[&str] = &[

@@ -100,7 +100,7 @@ impl<B: IoBackend> Shard<B> {
                 self.partition_name(*raft_group),
                 file = %corruption.file.display(),
                 position = corruption.position,
-                what = corruption.what,
+                cause = corruption.what,
                 "acknowledged records may be lost; the partition is read-only and ends before them"
             );
         }

@@ -54,7 +54,7 @@ impl<B: IoBackend> Shard<B> {
             from = found.from.0,
             file = %corruption.file.display(),
             position = corruption.position,
-            what = corruption.what,
+            cause = corruption.what,
             "stored records are corrupt; other replicas serve them while this one is repaired"
         );
         partition.log.segments().expect("records are stored in segments").repairer().mark_for_rewrite(found);

@@ -147,7 +147,7 @@ impl<B: IoBackend> Shard<B> {
             }
             let corruption = &found.corruption;
             log_partition!(error, partition.name(), from = found.from.0, file = %corruption.file.display(),
-                position = corruption.position, what = corruption.what,
+                position = corruption.position, cause = corruption.what,
                 "acknowledged records are corrupt; the partition is read-only and ends before them");
             if partition.mark_corrupt(found.from) {
                 drop(shard.backend.spawn(shard.clone().checkpoint_corruption(partition)));

@@ -149,7 +149,6 @@ impl<B: IoBackend> Protocol for Connection<B> {
             let peer = self.context.peer;
             let software = self.context.software.borrow();
             tracing::info!(
-                target: "flumen_kafka_server::reader",
                 %peer,
                 %software,
                 %error,
@@ -220,7 +219,6 @@ impl<B: IoBackend> Protocol for Connection<B> {
     fn on_timeout(&self) {
         let peer = self.context.peer;
         tracing::info!(
-            target: "flumen_kafka_server::server",
             %peer,
             "closed idle or stalled Kafka connection"
         );

@@ -117,7 +117,6 @@ impl<B: IoBackend> Protocol for Connection<B> {
     fn on_error(self: &Rc<Self>, error: &Error) -> AfterError {
         let peer = self.context.peer;
         tracing::debug!(
-            target: "flumen_net::reader",
             %peer,
             %error,
             "closed connection after a protocol error"
@@ -162,7 +161,7 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     fn on_timeout(&self) {
         let peer = self.context.peer;
-        tracing::info!(target: "flumen_net::server", %peer, "closed idle or stalled connection");
+        tracing::info!(%peer, "closed idle or stalled connection");
         self.context.shard.metrics().native.closed(SOFTWARE, Code::Timeout);
     }
 }

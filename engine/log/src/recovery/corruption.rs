@@ -57,7 +57,7 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
         let Some(raft_group) = self.raft_groups.get(&id) else {
             recovery_paths::record(recovery_paths::STATE_LOST);
             // The topic and partition were in the lost checkpoint, so only the metadata can tell them.
-            tracing::error!(group = id.0, file = %corruption.file.display(), what = corruption.what,
+            tracing::error!(group = id.0, file = %corruption.file.display(), cause = corruption.what,
                 "journal corruption destroyed the whole state of a Raft group; run `flumen check`");
             self.orphans.note_corruption(id);
             return;
@@ -86,7 +86,7 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
             raft_group.log.set_corrupt_range(Some(CorruptRange { from, to: from }));
         }
         partition_event!(error, raft_group.log.label(),
-            file = %corruption.file.display(), position = corruption.position, what = corruption.what,
+            file = %corruption.file.display(), position = corruption.position, cause = corruption.what,
             "journal corruption affects a Raft group: acknowledged data may be lost, and its partition is \
              read-only; run `flumen check`");
     }

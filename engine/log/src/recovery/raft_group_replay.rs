@@ -149,7 +149,7 @@ impl<B: IoBackend> RaftGroupReplay<B> {
         {
             let from = self.log.high_watermark();
             self.log.set_corrupt_range(Some(CorruptRange { from, to: from }));
-            partition_event!(error, self.log.label(), path = %journal_dir.display(), %what,
+            partition_event!(error, self.log.label(), path = %journal_dir.display(), cause = %what,
                 "the log of a Raft group is inconsistent: acknowledged data may be lost, and its partition \
                  is read-only; run `flumen check`");
         }

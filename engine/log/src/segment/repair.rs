@@ -122,7 +122,7 @@ impl<B: IoBackend> Repairer<'_, B> {
         if !rebuild.is_own {
             return Err(fault);
         }
-        partition_event!(warn, self.segments.label(), path = %path.display(), what = fault.what,
+        partition_event!(warn, self.segments.label(), path = %path.display(), cause = fault.what,
             "segment index is corrupt; rebuilding it from the batches");
         let failed = |error: Error| ReadFault::new(&path, fault.position, error.message);
         self.rebuild_index(backend, budget, base_offset).await.map_err(failed)

@@ -169,8 +169,7 @@ impl SubscriberEngine {
         if let Some(from) = from.filter(|from| *from < to) {
             let part = &self.parts[id];
             // The log target that release 0.1.0 had for this event.
-            tracing::warn!(target: "flumen_client::core::subscriber::part",
-                topic = &*part.topic, partition = %part.number, %from, %to,
+            tracing::warn!(topic = &*part.topic, partition = %part.number, %from, %to,
                 "records were deleted before they were read");
             self.gaps.entry(id).or_insert(from..to).end = to;
         }
