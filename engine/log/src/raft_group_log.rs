@@ -53,13 +53,16 @@ impl<B: IoBackend> RaftGroupLog<B> {
         state: RaftGroupState,
         segments: Option<Segments<B>>,
     ) -> RaftGroupLog<B> {
+        // The next flush must already end its segment before a hole, or the backfill would not fit in.
         if let Some(segments) = &segments {
             segments.writer().set_missing(&state.holes);
         }
+
         let label = match &segments {
             Some(segments) => segments.label().clone(),
             None => Rc::new(PartitionLabel::new(raft_group, state.topic, state.partition)),
         };
+
         RaftGroupLog {
             raft_group,
             label,
@@ -222,20 +225,27 @@ impl<B: IoBackend> RaftGroupLog<B> {
     pub(crate) fn apply_relocated(&self, entry: &Entry, relocate: impl FnOnce(&mut BatchRef)) -> usize {
         let mut state = self.state.borrow_mut();
         assert!(entry.index > state.start.index, "entries are applied once and in order");
+
+        // A checkpoint stores this state, and its commit index must not be below its applied index.
         state.start.index = entry.index;
         state.start.term = entry.term;
         state.hard_state.commit = state.hard_state.commit.max(entry.index);
+
         if entry.kind != EntryKind::Batch {
             entry.term_id().inspect(|id| state.term_ids.push(entry.index, *id));
             return 0;
         }
+
         let segments = self.segments.as_ref().expect("only partitions have batches");
         let mut batch = BatchRef::of(entry);
         relocate(&mut batch);
+
+        // Offsets may have gaps, so the next one follows from the batch and not from a count.
         let first = Offset(batch.base_offset);
         debug_assert!(first >= state.next_offset, "offsets never decrease");
         state.note_epoch(entry.term, first);
         state.next_offset = Offset(batch.last_offset + 1);
+
         let cost = batch.cache_cost();
         segments.push(batch);
         cost

@@ -83,6 +83,8 @@ impl RaftGroupState {
     /// Encodes the state as specified in FORMAT.md, "Group state".
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(160 + self.segments.len() + self.machine.len());
+
+        // A build rejects a newer version than its own, so a field raises the version only when it is used.
         let version = match (self.term_ids.is_empty(), self.holes.is_empty()) {
             (true, true) => 1,
             (true, false) => 2,
@@ -90,6 +92,7 @@ impl RaftGroupState {
         };
         out.put_u8(version);
         out.put_u8(u8::from(self.corrupt_range.is_some()));
+
         out.put_u128_le(self.topic.0.as_u128());
         out.put_u32_le(self.partition.0);
         out.put_u64_le(self.replica.0);
@@ -99,6 +102,7 @@ impl RaftGroupState {
         out.put_u32_le(self.hard_state.term.0);
         out.put_u64_le(self.hard_state.vote.0);
         out.put_u64_le(self.hard_state.commit.0);
+
         out.put_u64_le(self.log_start.0);
         out.put_u64_le(self.next_offset.0);
         out.put_u32_le(self.epochs.len() as u32);
@@ -106,6 +110,7 @@ impl RaftGroupState {
             out.put_u32_le(term.0);
             out.put_u64_le(offset.0);
         }
+
         if let Some(corrupt) = self.corrupt_range {
             out.put_u64_le(corrupt.from.0);
             out.put_u64_le(corrupt.to.0);
@@ -124,6 +129,7 @@ impl RaftGroupState {
                 out.put_u64_le(id.get());
             }
         }
+
         put_bytes(&mut out, &self.segments);
         put_bytes(&mut out, &self.machine);
         out.freeze()
@@ -134,6 +140,7 @@ impl RaftGroupState {
         let mut reader = Reader::new(bytes, "a Raft group's checkpoint");
         let version = reader.u8()?;
         check_version(version, raft_group)?;
+
         let has_corruption = reader.u8()? != 0;
         let topic = TopicId(uuid::Uuid::from_u128(reader.u128()?));
         let partition = PartitionNumber(reader.u32()?);
@@ -144,21 +151,27 @@ impl RaftGroupState {
             vote: ReplicaId(reader.u64()?),
             commit: Index(reader.u64()?),
         };
+
         let log_start = Offset(reader.u64()?);
         let next_offset = Offset(reader.u64()?);
         let mut epochs = Vec::new();
         for _ in 0..reader.count(12)? {
             epochs.push((Term(reader.u32()?), Offset(reader.u64()?)));
         }
+
+        // Holes and term ids are written whenever there are any, so an older version means that there are
+        // none.
         let corrupt = match has_corruption {
             true => Some(CorruptRange { from: Offset(reader.u64()?), to: Offset(reader.u64()?) }),
             false => None,
         };
         let holes = if version >= 2 { decode_holes(&mut reader)? } else { Vec::new() };
         let term_ids = if version >= 3 { decode_term_ids(&mut reader)? } else { TermIds::default() };
+
         let segments = reader.bytes()?;
         let machine = reader.bytes()?;
         reader.end()?;
+
         Ok(RaftGroupState {
             topic,
             partition,

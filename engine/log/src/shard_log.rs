@@ -230,11 +230,16 @@ impl<B: IoBackend> ShardLog<B> {
         budget: Rc<ReadBudget>,
         open_files: Rc<OpenFiles<B>>,
     ) -> Rc<ShardLog<B>> {
+        // The journal may still have checkpoint parts of earlier runs. A random start keeps recovery from
+        // joining them with new ones.
         let sequence = backend.entropy();
+
+        // Recovered references count toward the limit on what the next recovery reads back.
         let is_referenced = |log: &&Rc<RaftGroupLog<B>>| {
             log.segments().is_some_and(|one| one.bypass().referenced_bytes() > 0)
         };
         let referenced = raft_groups.values().filter(is_referenced).map(|log| log.raft_group()).collect();
+
         Rc::new_cyclic(|this| ShardLog {
             this: this.clone(),
             cache_size: CacheSize::new(&spec.limits, segment_flusher::postponed_bytes_max(&spec) as usize),
@@ -412,14 +417,19 @@ impl<B: IoBackend> ShardLog<B> {
         mut start: SnapshotPoint,
         lost: LostState,
     ) -> Rc<RaftGroupLog<B>> {
+        // The lost replica's entries may still be in the journal. The next recovery skips those up to this
+        // index.
         start.index = start.index.max(lost.index_max);
         start.term = start.term.max(lost.term_max);
         let mut state = RaftGroupState::initial(topic, partition, replica, start);
         state.corrupt_range = Some(CorruptRange { from: Offset(0), to: lost.end });
+
         let log = self.register_raft_group(raft_group, topic, partition, state);
         if !raft_group.is_state() && log.state().start.conf.is_sole_voter(replica) {
             log.note_lost_tail();
         }
+
+        // This comes last, so that it stores the corrupt range and the term step.
         self.append_initial_checkpoint(&log);
         log
     }

@@ -70,11 +70,16 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
 
     /// Handles an intact write with the contents `write`.
     pub(crate) fn write(&mut self, start: Lsn, write: &Bytes, found: &mut ParseOutput) {
+        // Writes are issued one at a time, so this one proves that everything before it was durable. Invalid
+        // blocks before it are therefore corruption, and not a torn tail.
         self.note_durable(start);
         self.close_region(start);
+
         let end = start.plus(write.len() as u64);
         self.file_end = end;
         self.totals.end = end;
+
+        // A mark has no meaning beyond that proof, so the visitor never sees one.
         self.frames_scratch.clear();
         for (header, payload) in found.frames.drain(..) {
             if header.kind() != FrameKind::Mark {
@@ -83,16 +88,22 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
                 self.frames_scratch.push(ScannedFrame { lsn: Lsn(header.lsn), frame });
             }
         }
+
         self.totals.writes += 1;
         self.totals.frames += self.frames_scratch.len() as u64;
         self.totals.bytes += write.len() as u64;
+
+        // The directory holds no user data, so the write is still intact.
         if found.is_directory_corrupt {
             recovery_paths::record(recovery_paths::DIRECTORY_CORRUPT);
             self.totals.corrupt_directories += 1;
         }
+
         if !self.frames_scratch.is_empty() {
             self.visitor.on_write(start, &self.frames_scratch);
         }
+
+        // The frames are slices of the scan's read buffer, and would keep it in memory.
         self.frames_scratch.clear();
     }
 

@@ -41,6 +41,8 @@ pub(crate) const fn payload_bytes(rows: usize) -> usize {
 /// Fills `rows` with one row per Raft group, sorted by id. Marks belong to no Raft group.
 pub(crate) fn of_frames(frames: &[Frame], rows: &mut Vec<DirectoryEntry>) {
     rows.clear();
+
+    // The frames of one append are adjacent, so joining them here leaves few rows to sort.
     let mut position = 0;
     for frame in frames {
         if frame.kind != FrameKind::Mark {
@@ -51,6 +53,9 @@ pub(crate) fn of_frames(frames: &[Frame], rows: &mut Vec<DirectoryEntry>) {
         }
         position += frame::frame_bytes(frame.payload.len()) as u32;
     }
+
+    // A Raft group may have several appends in the write. Its first row survives, with the position of its
+    // first frame.
     rows.sort_unstable_by_key(|row| (row.raft_group, row.position));
     rows.dedup_by(|later, row| {
         let same = later.raft_group == row.raft_group;

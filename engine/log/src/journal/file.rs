@@ -85,9 +85,12 @@ impl FileHeader {
             file_bytes: self.file_bytes,
             zeros: [0; 16],
         };
+
         let (header, rest) = block.split_at_mut(HEADER_BYTES);
         rkyv::api::serialize_using::<_, Failure>(&layout, &mut Buffer::from(&mut *header))
             .expect("a block holds the header");
+
+        // Unlike the other checksums of the file, this one has no seed: the seed is derived from the header.
         let crc = crc32c::crc32c(&header[4..]);
         header[..4].copy_from_slice(&crc.to_le_bytes());
         rest.fill(0);

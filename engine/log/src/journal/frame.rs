@@ -172,6 +172,7 @@ pub(crate) fn encode_header(
         durable_back: place.at,
         group_end_ahead: place.write_bytes - place.at,
         payload_len: payload.len() as u32,
+        // Both arms give the same value. A batch's own checksum saves a pass over its bytes.
         crc_payload: match frame.kind {
             FrameKind::Batch => append_batch(seed, payload),
             _ => crc32c::crc32c_append(seed, payload),
@@ -182,8 +183,11 @@ pub(crate) fn encode_header(
         last_offset_delta: frame.last_offset_delta,
         base_offset: frame.base_offset,
     };
+
     let mut writer = Buffer::from(&mut *out);
     rkyv::api::serialize_using::<_, Failure>(&header, &mut writer).expect("64 bytes hold a 64-byte header");
+
+    // The header has a checksum of its own, so that recovery can trust it when the payload is corrupt.
     let crc = crc32c::crc32c_append(seed, &out[4..]);
     out[..4].copy_from_slice(&crc.to_le_bytes());
 }

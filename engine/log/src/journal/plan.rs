@@ -63,6 +63,8 @@ pub(crate) struct PlannedFile {
 pub(crate) fn plan(heads: Vec<FileFront>, spec: &JournalSpec) -> Result<Plan> {
     let mut missing: Vec<usize> =
         (0..spec.files).filter(|slot| heads.iter().all(|head| head.slot != *slot)).collect();
+
+    // Files are reused in no fixed order, so only the numbers in their headers order them.
     let mut by_seq = BTreeMap::new();
     let mut headerless = Vec::new();
     let mut free = Vec::new();
@@ -78,10 +80,15 @@ pub(crate) fn plan(heads: Vec<FileFront>, spec: &JournalSpec) -> Result<Plan> {
             }
         }
     }
+
+    // The newest header is the only record of which files were released. Older files may still be intact, but
+    // checkpoints cover their frames.
     let newest = by_seq.last_key_value().map(|(_, &(_, header))| header);
     let oldest_live = newest.map_or(1, |newest| newest.oldest_live_seq.min(newest.seq));
     let live = by_seq.split_off(&oldest_live);
     free.extend(by_seq.into_values().map(|(head, _)| head.slot));
+
+    // A file without a header is free only if no lost file can be attributed to it.
     let mut planned_files = plan_live_files(live, oldest_live, spec)?;
     assign_slots(&mut planned_files, &mut missing, &mut headerless);
     planned_files.extend(lost_newest(newest.as_ref(), &mut headerless, spec));
@@ -100,12 +107,16 @@ fn check(header: &FileHeader, slot: usize, spec: &JournalSpec) -> Result<()> {
         );
         Err(Error::new(Code::Corrupt, message))
     };
+
+    // A header supplies the seed of its own frames, so another journal's file would verify and be replayed.
     if header.directory_id != spec.directory_id {
         return foreign(format!("data directory {}", header.directory_id), spec.directory_id.to_string());
     }
     if header.shard != spec.shard {
         return foreign(format!("shard {}", header.shard), format!("shard {}", spec.shard));
     }
+
+    // The positions of lost files are computed from the size, which must be the same for all files.
     if header.file_bytes != spec.file_bytes {
         let is = format!("a journal with files of {} bytes", header.file_bytes);
         return foreign(is, format!("one with files of {} bytes", spec.file_bytes));
@@ -134,6 +145,7 @@ fn plan_live_files(
     let mut planned_files: Vec<PlannedFile> = Vec::new();
     let mut seq = oldest_live;
     for (_, (head, header)) in live {
+        // The limit also bounds the loop below, whatever number a header claims.
         if header.seq - seq > spec.files as u64 * 2 {
             let message = format!(
                 "journal files number {seq} to {} are missing in {}; put them back or restore the \
@@ -143,6 +155,8 @@ fn plan_live_files(
             );
             return Err(Error::new(Code::Corrupt, message));
         }
+
+        // Numbers have no gaps, so each missing one is a lost file. Its positions follow from its neighbor's.
         while seq < header.seq {
             let first = match planned_files.last() {
                 Some(before) => before.span.end,
@@ -151,9 +165,14 @@ fn plan_live_files(
             planned_files.push(lost(seq, first, spec));
             seq += 1;
         }
+
+        // Only this header records where the previous file ended. What follows there was never acknowledged.
+        debug_assert_eq!(seq, header.seq, "the plan has a file for every number");
         if let Some(before) = planned_files.last_mut() {
             seal(before, &header, spec);
         }
+
+        // A file has its full size before its header is written, so a crash cannot explain a shorter one.
         let span = FileSpan { seq, first: header.first, end: header.end_max() };
         let slot = head.slot;
         let sealed = head.is_truncated;

@@ -182,6 +182,7 @@ pub(super) async fn fill<B: IoBackend>(
     let written = |error| failed(spec, slot, "write", &error);
     let mut rng_state = backend.entropy();
     let mut buf = backend.buf(WRITE_BYTES.min(spec.file_bytes) as usize);
+
     let mut done = 0;
     while done < spec.file_bytes {
         let bytes = WRITE_BYTES.min(spec.file_bytes - done);
@@ -190,13 +191,17 @@ pub(super) async fn fill<B: IoBackend>(
                 buf = backend.buf(bytes as usize);
             }
             fill_with_noise(buf.bytes_mut(), &mut rng_state);
+            // One fsync at the end covers all writes.
             let (result, back) = file.write_at(buf, done, Durability::Volatile).await;
             result.map_err(written)?;
             buf = back;
         }
+
         done += bytes;
         progress(bytes);
     }
+
+    // Also needed if every part was skipped: the interrupted run may not have reached its fsync.
     file.sync_data().await.map_err(|error| failed(spec, slot, "fsync", &error))?;
     Ok(())
 }

@@ -63,9 +63,13 @@ impl Queue {
             raft_group = Some(frame.raft_group);
             self.frames.push_back(frame);
         }
+
+        // The limit allows for a directory with one row, so further rows count as part of the append. A
+        // larger append might not fit in a fresh file, and would block the queue.
         assert!(append.frames > 0, "an append has frames");
         let bytes = append.bytes + directory::frame_bytes(append.rows) - directory::frame_bytes(1);
         assert!(bytes <= bytes_max, "an append of {bytes} bytes is over the limit of {bytes_max}");
+
         self.urgent += usize::from(!lazy);
         self.cost += spec::cost(append.bytes, append.rows);
         self.bytes += append.bytes;
@@ -99,6 +103,9 @@ impl Queue {
         let mut bytes = own;
         let mut rows = 0;
         let mut appends = 0;
+
+        // Appends become durable in ticket order, so a later one that would fit must wait too. The first is
+        // exempt from `bytes_max`, because an append is never split.
         for append in &self.appends {
             let cost = spec::cost(bytes + append.bytes, rows + append.rows);
             if cost > free_bytes || (appends > 0 && cost > bytes_max) {
@@ -109,15 +116,24 @@ impl Queue {
             bytes += append.bytes;
             rows += append.rows;
         }
+
+        // An empty queue is no reason to start the next file, unless not even a mark fits.
         if appends == 0 && (!self.appends.is_empty() || spec::cost(own, 0) > free_bytes) {
             return None;
         }
+
         out.extend(self.frames.drain(..frames));
         for append in self.appends.drain(..appends) {
             self.urgent -= usize::from(!append.lazy);
             self.cost -= spec::cost(append.bytes, append.rows);
             self.bytes -= append.bytes;
         }
+
+        debug_assert!(
+            !self.appends.is_empty()
+                || (self.frames.len(), self.urgent, self.cost, self.bytes) == (0, 0, 0, 0),
+            "the totals count exactly the queued appends"
+        );
         Some(Dequeued { up_to: self.newest - self.appends.len() as u64, appends: appends as u64 })
     }
 

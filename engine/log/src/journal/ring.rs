@@ -68,7 +68,10 @@ pub(crate) struct NextFile {
 impl Ring {
     /// Builds the ring from a scan report. It has no current file yet.
     pub(crate) fn of_report(report: &ScanReport, spec: &JournalSpec) -> Ring {
+        // The ring may have grown beyond the configured number of files.
         let slots = report.files.iter().filter_map(|info| info.slot).max().map_or(0, |slot| slot + 1);
+
+        // A lost file counts as needed, so its corruption stays reported until the file is released.
         let (unneeded, needed): (Vec<_>, Vec<_>) =
             report.files.iter().partition(|info| info.state == FileState::Free);
         let mut ring = Ring {
@@ -82,6 +85,7 @@ impl Ring {
             next_seq: 1,
             next_first: Lsn(0),
         };
+
         if let Some(newest) = needed.last() {
             ring.follow(newest, spec);
         }
@@ -119,9 +123,13 @@ impl Ring {
             Some(current) => (current.header.nonce, self.end()),
             None => self.previous,
         };
+
+        // Without a free file the ring grows. Waiting could deadlock, because the checkpoints that free a
+        // file are appends too.
         let taken = self.free.pop_front();
         let slot = taken.unwrap_or(self.slots);
         self.slots = self.slots.max(slot + 1);
+        assert!(self.live.iter().all(|(_, live)| *live != Some(slot)), "a live file is never overwritten");
         NextFile {
             surplus: self.take_surplus(),
             slot,

@@ -22,8 +22,11 @@ impl<B: IoBackend> Journal<B> {
     /// Starts the next file. The two header copies are made durable one after the other, so that a crash
     /// cannot tear both, and before any data is written.
     pub(super) async fn begin_file(&self) -> Result<()> {
+        // The new header tells recovery that everything up to the end of the current file is durable.
+        debug_assert!(self.writing_for().is_zero(), "no write is in flight when a file ends");
         let start = self.state.borrow_mut().ring.start();
         self.ensure_preallocated(&start).await?;
+
         let header = self.header_of(&start);
         let file = self.file(start.slot);
         for copy in 0..COPIES {
@@ -32,6 +35,8 @@ impl<B: IoBackend> Journal<B> {
             let (result, _) = file.write_at(buf, (copy * BLOCK_BYTES) as u64, Durability::Durable).await;
             result.map_err(|error| scan::failed(&self.spec, start.slot, "write", &error))?;
         }
+
+        // Only now may writes go to the file: their checksums are seeded from its header.
         {
             let state = &mut *self.state.borrow_mut();
             state.ring.started(start, header);
@@ -39,6 +44,8 @@ impl<B: IoBackend> Journal<B> {
             state.stats.files += 1;
         }
         self.file_started.notify_all();
+
+        // Until the new header is durable, recovery could take the deleted file for a lost one.
         if let Some(slot) = start.surplus {
             self.delete_surplus_file(slot).await;
         }

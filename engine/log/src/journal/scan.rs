@@ -73,16 +73,21 @@ pub(crate) async fn open_files<B: IoBackend>(
         let message = format!("failed to list the journal directory {}: {error}", spec.dir.display());
         Error::new(Code::LogFailed, message)
     })?;
+
+    // The ring may have grown, so the listing determines its files.
     let mut files = Vec::with_capacity(paths.len());
     for path in paths {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let Some(slot) = name.strip_prefix('J').and_then(|digits| digits.parse().ok()) else { continue };
+        // Other spellings of the number, such as `J1`, are not journal files.
         if spec.file_path(slot) == path {
             let file =
                 backend.open(&path, access).await.map_err(|error| failed(spec, slot, "open", &error))?;
             files.push((slot, file));
         }
     }
+
+    // An empty journal would pass for a shard that never had data.
     if files.is_empty() {
         let message = format!(
             "{} holds no journal files; restore it (docs/recovery.md) or format it",
@@ -108,10 +113,14 @@ async fn scan_file<B: IoBackend, V: ScanVisitor>(
 ) -> Result<FileInfo> {
     let path = spec.file_path(planned.name);
     let mut info = info(planned);
+
     match (planned.header, file) {
         (Some(header), Some(file)) => {
+            // The scan ignores what follows the end that the next header recorded: it was torn, or never
+            // written.
             let (first, end) = (header.first, planned.span.end.min(header.end_max()));
             classifier.begin(path, planned.span, first.plus(DATA_START));
+
             let mut window = Window::new(backend, file, DATA_START, (end.0 - first.0).max(DATA_START));
             let mut found = ParseOutput::default();
             let mut lsn = first.plus(DATA_START);
@@ -124,16 +133,19 @@ async fn scan_file<B: IoBackend, V: ScanVisitor>(
                         let bytes = record_step(classifier, step, place, window.bytes(), &mut found);
                         window.advance(bytes);
                         lsn = lsn.plus(bytes as u64);
+                        // Replay flushes to segments here, which bounds its memory.
                         if matches!(step, Step::Write(_)) {
                             classifier.after_write().await?;
                         }
                     }
                 }
             }
+
             (info.span.end, info.only_marks) = classifier.file_end();
         }
         _ => classifier.lost_file(path, planned.span),
     }
+
     close(classifier, planned, &mut info);
     Ok(info)
 }

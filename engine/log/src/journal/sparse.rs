@@ -67,6 +67,7 @@ pub async fn preallocate<B: IoBackend>(
     specs: &[JournalSpec],
     mut progress: impl FnMut(u64, u64),
 ) -> Result<()> {
+    // The space is checked first, so that a disk that is too small is not filled.
     let (mut total, mut missing, mut done) = (0, 0, 0);
     for spec in specs {
         for_each_file(backend, spec, async |file| {
@@ -79,6 +80,7 @@ pub async fn preallocate<B: IoBackend>(
     if let Some(spec) = specs.first() {
         ensure_free_space(backend, &spec.dir, missing).await?;
     }
+
     let mut advance = |bytes| {
         done += bytes;
         progress(done, total);
@@ -86,6 +88,7 @@ pub async fn preallocate<B: IoBackend>(
     for spec in specs {
         for (slot, file) in open_files(backend, spec, EXISTING).await? {
             let failed = |error| failed(spec, slot, "preallocate", &error);
+            // Only an empty file may be overwritten with random data. Any other may hold checkpoints.
             if file.size().map_err(failed)? == 0 {
                 let file = prewrite::open(backend, spec, slot).await.map_err(failed)?;
                 prewrite::fill(backend, spec, slot, &file, 0, &mut advance).await?;

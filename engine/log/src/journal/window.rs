@@ -89,6 +89,7 @@ pub(crate) async fn read_or_zeros<B: IoBackend>(file: B::File, position: u64, le
     match file.read_at(position, len).await {
         Ok(bytes) if bytes.len() == len => bytes,
         Ok(short) => padded(&short, len),
+        // One bad sector fails the whole read. Reading block by block confines the loss to its block.
         Err(_) => {
             let mut joined = BytesMut::with_capacity(len);
             for at in (0..len).step_by(BLOCK_BYTES) {
@@ -101,6 +102,7 @@ pub(crate) async fn read_or_zeros<B: IoBackend>(file: B::File, position: u64, le
                             "failed to read a journal block; treating it as corrupt")
                     }
                 }
+                // A failed or short read must not shift the blocks after it.
                 joined.resize(at + block, 0);
             }
             joined.freeze()

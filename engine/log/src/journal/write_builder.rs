@@ -33,6 +33,8 @@ impl WriteBuilder {
         assert!(buf.len().is_multiple_of(BLOCK_BYTES), "writes are whole blocks");
         let write_bytes =
             u32::try_from(buf.len()).expect("a write is smaller than a file, whose size fits in 32 bits");
+
+        // The payload is copied first, because its header has the checksum of the copy.
         let mut place = Placement { write_start: start, write_bytes, at: 0 };
         for frame in frames {
             let payload = HEADER_BYTES..HEADER_BYTES + frame.payload.len();
@@ -44,6 +46,8 @@ impl WriteBuilder {
             place.at += frame_bytes as u32;
         }
         debug_assert_eq!(place.at as usize, self.frames_bytes, "the frames are those that were measured");
+
+        // The directory comes last, so its header tells recovery that the write has no further frames.
         let out = &mut buf[place.at as usize..];
         let end = HEADER_BYTES + directory::payload_bytes(self.rows.len());
         directory::encode(&mut out[HEADER_BYTES..end], &self.rows, frames.len());

@@ -159,8 +159,11 @@ impl<B: IoBackend> Journal<B> {
     }
 
     fn new(backend: &B, ring: Ring, spec: JournalSpec, files: Vec<Option<B::File>>) -> Journal<B> {
+        // Each file may leave the space of the largest append unused. So the limit stays low until
+        // `allow_large_appends` raises it.
         let ordinary = ORDINARY_BATCH_BYTES_MAX + WRITE_GROUP_BYTES_MAX / 2;
         let append_bytes_max = spec.append_bytes_max.min(ordinary);
+
         let state = State {
             queue: Queue::default(),
             shape: JournalSpec { append_bytes_max, ..spec.clone() },
@@ -428,6 +431,9 @@ impl<B: IoBackend> Journal<B> {
         let PreparedWrite { buf, batches, target, measured, frames, taken, durability, mark } = built;
         let bytes = buf.bytes().len();
         let mut write = pin!(self.file(target.slot).write_at(buf, target.position, durability));
+
+        // The next write is only built during this one. Its frames will claim that this one is durable, so it
+        // is submitted afterwards.
         let mut next = None;
         let began = self.backend.now();
         self.state.borrow_mut().writing_since = Some(began);
@@ -439,6 +445,7 @@ impl<B: IoBackend> Journal<B> {
             written
         })
         .await;
+
         let took = self.backend.recent().since(began);
         {
             let state = &mut *self.state.borrow_mut();
@@ -447,8 +454,15 @@ impl<B: IoBackend> Journal<B> {
             state.stats.count_time(took);
             state.write_times.add(took);
         }
+
+        // After a failure the contents of these blocks are unknown. The caller fails the journal, and `next`
+        // is dropped.
         result.map_err(|error| scan::failed(&self.spec, target.slot, "write", &error))?;
+
+        // This precedes the report, which may commit the batches and then looks for them in this buffer.
         self.written.borrow_mut().add(bytes, &batches, || buf.freeze(&[]));
+
+        // This write proves the earlier ones to recovery. Only a later write or mark can prove this one.
         self.state.borrow_mut().proven_end = target.lsn;
         self.count(bytes, measured, frames, taken, mark);
         self.report(target, bytes, taken, took, on_durable);

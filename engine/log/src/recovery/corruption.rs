@@ -26,6 +26,8 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
                         self.assess_known(one, owner, &mut lost_tails);
                     }
                 }
+                // The write's directory is lost too, so any Raft group may have had frames there, even one
+                // that recovery has never seen.
                 AffectedRaftGroups::Unknown => {
                     recovery_paths::record(recovery_paths::OWNERS_UNKNOWN);
                     self.orphans.lost_unknown();
@@ -40,6 +42,9 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
                 }
             }
         }
+
+        // No other replica knows which offsets a sole voter had assigned. The set gives it one term step,
+        // however many ranges affect it.
         let partitions = lost_tails.iter().filter(|id| !id.is_state()).map(|id| &self.raft_groups[id]);
         partitions
             .filter(|raft_group| raft_group.is_sole_voter)

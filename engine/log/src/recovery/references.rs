@@ -65,9 +65,12 @@ pub(super) struct UnreadableBatch {
 impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     /// Replays a frame. For a reference, it first reads the batch from its segment.
     pub(super) async fn read_back(&mut self, ScannedFrame { lsn, mut frame }: ScannedFrame) -> Result<()> {
+        // A void or checkpointed reference no longer protects its blocks, which may be overwritten or
+        // deleted.
         let is_void = self.resets.get(&frame.raft_group).is_some_and(|reset| reset.voids(lsn, &frame));
         let log = self.raft_groups.get(&frame.raft_group).map(|raft_group| raft_group.log.clone());
         let log = log.filter(|log| !is_void && frame.index > log.state().start.index.0);
+
         if let Some(segments) = log.as_ref().and_then(|log| log.segments())
             && frame.kind == FrameKind::Reference
         {
@@ -81,9 +84,12 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
                     frame.kind = FrameKind::Batch;
                     frame.payload = batch;
                 }
+                // The frame stays a reference, which leads it to `skip_unreadable` if its entry is still
+                // valid.
                 Err(corruption) => self.unread = Some(UnreadableBatch { index: frame.index, corruption }),
             }
         }
+
         self.frame(lsn, &frame)
     }
 
@@ -92,8 +98,11 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     pub(super) fn skip_unreadable(&mut self, frame: &Frame) -> Result<()> {
         recovery_paths::record(recovery_paths::NOT_READ_BACK);
         let unread = self.unread.take().expect("the read was attempted");
+        debug_assert_eq!(unread.index, frame.index, "the failed read is that of this entry");
         if self.raft_groups[&frame.raft_group].is_sole_voter {
             self.skip_gap(frame)?;
+
+            // The frame has the batch's offsets, so the gap covers them and they are not assigned again.
             let log = &self.raft_groups[&frame.raft_group].log;
             let from = log.high_watermark();
             let mut point = log.state().start.clone();
@@ -102,6 +111,9 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
             point.index.0 = frame.index;
             log.set_point(&point);
         }
+
+        // The first unreadable batch is the one to report. An entry that replaces it replaces the later ones
+        // too.
         self.raft_groups
             .get_mut(&frame.raft_group)
             .expect("the caller looked it up")

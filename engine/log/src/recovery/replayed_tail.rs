@@ -26,11 +26,14 @@ impl ReplayedTail {
     /// Adds an applied entry, which is never a configuration change. A sole voter has no followers and keeps
     /// nothing.
     pub(super) fn add(&mut self, entry: &Entry, is_sole_voter: bool) {
+        debug_assert_ne!(entry.kind, EntryKind::Conf, "the configuration of `start` holds for all entries");
         if is_sole_voter {
             self.start.index = entry.index;
             self.start.term = entry.term;
             return;
         }
+
+        // Raft needs the term of every index, including those of the batches, which are not kept here.
         let newest = self.terms.last().map_or(self.start.term, |newest| newest.1);
         if entry.term != newest {
             self.terms.push((entry.index, entry.term));
@@ -38,6 +41,8 @@ impl ReplayedTail {
         if entry.kind == EntryKind::Batch {
             return;
         }
+
+        // A log has no gaps, so dropping an entry moves its start past the earlier batches too.
         self.bytes += entry.data.len();
         self.entries.push_back(entry.clone());
         while self.bytes > BYTES_MAX {

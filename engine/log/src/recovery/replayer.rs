@@ -83,10 +83,14 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             let state = RaftGroupState::decode(base.state, id)?;
             orphans.found(id, state.replica);
             replay.restore(id, &state)?;
+
             let segments = match id.is_state() {
                 true => None,
                 false => Some(restore_segments(&spec, open_files, id, &state, base.log_start)?),
             };
+
+            // Replay may flush. So the references are registered before it starts, or a flush could overwrite
+            // blocks that it has yet to read. The checkpoint has ended those up to its index.
             for (index, term, location) in
                 base.references.into_iter().filter(|(index, ..)| *index > state.start.index.0)
             {
@@ -94,9 +98,11 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
                     .iter()
                     .for_each(|segments| segments.bypass().restore_reference(index, term, location));
             }
+
             let log = Rc::new(RaftGroupLog::new(id, state, segments));
             raft_groups.insert(id, RaftGroupReplay::new(log, base.lsn, base.file_seq));
         }
+
         let by_file = BTreeMap::new();
         Ok(Replayer {
             backend,

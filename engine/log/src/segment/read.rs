@@ -208,12 +208,14 @@ impl<'a, B: IoBackend> Reader<'a, B> {
         from: Offset,
         bytes_max: usize,
     ) -> Checked<(SegmentReader<'a, B>, u64)> {
+        // The key has the segment's generation, so the remainder of a replaced segment never matches.
         let key = (self.segments.owner, view.id(), from.0);
         let remainder = self.segments.spec.open_files.remainders.borrow_mut().forget(key..=key).pop();
         let position = match &remainder {
             Some(remainder) => remainder.position,
             None => self.position_near(backend, view, from.0).await?,
         };
+
         let mut reader = SegmentReader::new(self.segments, backend, budget, view, position, bytes_max);
         if let Some(remainder) = remainder {
             reader.resume(remainder, bytes_max);

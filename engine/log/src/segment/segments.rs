@@ -148,6 +148,9 @@ impl<B: IoBackend> Segments<B> {
     /// [`Retention::trim`](crate::segment::Retention::trim), in that order.
     pub fn restore(spec: SegmentsSpec<B>, state: &SegmentsState) -> Segments<B> {
         let owner = spec.open_files.new_owner();
+
+        // The cache starts with the batches that the checkpoint stored inline. They are in no segment file
+        // yet.
         let placed_end = state.active.as_ref().map(|active| active.end_offset());
         let placed_end =
             placed_end.or(state.sealed.last().map(|last| last.end_offset)).unwrap_or(state.trimmed_below);
@@ -155,6 +158,9 @@ impl<B: IoBackend> Segments<B> {
             state.pending.first().map_or(state.covered.0, |first| first.index.saturating_sub(1));
         let mut cache = Cache::new(placed_end, last_evicted);
         state.pending.iter().for_each(|batch| cache.push(batch.clone()));
+
+        // A segment of less than a block exists only in the checkpoint, so the directory may not exist
+        // either.
         let on_disk =
             !state.sealed.is_empty() || state.active.as_ref().is_some_and(|active| active.flushed_bytes > 0);
         let inner = Inner {
@@ -172,6 +178,7 @@ impl<B: IoBackend> Segments<B> {
             bypass: BypassState::default(),
             compaction: state.horizon.map(|horizon| Box::new(CompactionState::restored(horizon))),
         };
+
         Segments {
             spec,
             owner,

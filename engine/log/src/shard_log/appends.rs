@@ -81,6 +81,9 @@ impl<B: IoBackend> ShardLog<B> {
     pub fn write(&self, log: &RaftGroupLog<B>, number: u64, write: &Write) {
         assert!(write.point.is_none(), "a write with a snapshot point goes through install");
         let raft_group = log.raft_group();
+
+        // Other replicas can restore batches and a commit index, but not a vote. Only a write without one may
+        // wait for a late mark. The comparison needs the hard state from before this write.
         let ballot = |state: HardState| (state.term, state.vote);
         let is_replicated = !raft_group.is_state()
             && Self::has_other_voters(log)
@@ -89,6 +92,7 @@ impl<B: IoBackend> ShardLog<B> {
         if let Some(hard_state) = write.hard_state {
             log.set_hard_state(hard_state);
         }
+
         let batches = write.entries.iter().filter(|entry| entry.kind == EntryKind::Batch);
         if let bytes @ 1.. = batches.map(|entry| entry.data.len() as u64).sum::<u64>() {
             self.bump(|stats| {
@@ -96,11 +100,14 @@ impl<B: IoBackend> ShardLog<B> {
                 stats.record_bytes += bytes;
             });
         }
+
         let ready = AppendPurpose::Ready { raft_group, number, indexes: indexes(write), is_replicated };
         let frames = frames::of_write(raft_group, write);
         let is_lazy = !write.must_sync;
         match self.plan_bypass(log, write) {
             Some(run) => self.begin_bypass(run, Append::new(frames.collect(), ready)),
+            // Recovery replays in journal order, so this must not overtake an append that waits for its
+            // bypass write.
             None if self.bypass.holds(raft_group) => {
                 self.append(Append { is_lazy, ..Append::new(frames.collect(), ready) })
             }
@@ -128,6 +135,10 @@ impl<B: IoBackend> ShardLog<B> {
             _ => self.journal.append_lazy(frames),
         };
         let mut in_flight = self.in_flight.borrow_mut();
+        debug_assert!(
+            in_flight.back().is_none_or(|(last, _)| *last < ticket),
+            "appends are tracked in ticket order"
+        );
         in_flight.push_back((ticket, purpose));
         if let Some(also) = also {
             in_flight.push_back((ticket, also));
@@ -192,6 +203,7 @@ impl<B: IoBackend> ShardLog<B> {
     fn on_durable(&self, durable: &Durable, events: &dyn LogEvents, readys: &mut Vec<(RaftGroupId, u64)>) {
         self.last_write.borrow_mut().begin(self.removal.get().is_some());
         loop {
+            // The borrow ends before the callback below, which runs the engine's code.
             let next = {
                 let mut in_flight = self.in_flight.borrow_mut();
                 if in_flight.front().is_none_or(|&(ticket, _)| ticket > durable.up_to) {
@@ -200,6 +212,8 @@ impl<B: IoBackend> ShardLog<B> {
                 in_flight.pop_front().expect("the front was just checked").1
             };
             self.last_write.borrow_mut().add(&next);
+
+            // Only now is the file of an append known. Its Raft group may have been removed meanwhile.
             match next {
                 AppendPurpose::Ready { raft_group, number, indexes, .. } => {
                     self.touch(raft_group, durable.file_seq, indexes);
@@ -220,6 +234,8 @@ impl<B: IoBackend> ShardLog<B> {
                     events.checkpointed(raft_group, point);
                     self.checkpoint_wake.notify_all();
                 }
+                // The reset voids all earlier entries, so no file is kept for them. It has a checkpoint in
+                // the same append.
                 AppendPurpose::Reset { raft_group, index } => {
                     if let Some(log) = self.raft_group(raft_group) {
                         log.replaced_from(0);
@@ -233,6 +249,8 @@ impl<B: IoBackend> ShardLog<B> {
                 }
             }
         }
+
+        // This write may have replaced the entries that pin the oldest file, or have taken a free file.
         if self.awaits_commits.get() || self.journal.free_files() < self.free_files_wanted() {
             self.checkpoint_wake.notify_all();
         }

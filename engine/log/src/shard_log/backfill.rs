@@ -61,11 +61,16 @@ impl<B: IoBackend> ShardLog<B> {
             batches.into_iter().for_each(|batch| backfill.staged.push(batch));
             backfill.next = end.clamp(from, to);
         }
+
+        // Staged batches are outside the shard's cache accounting, so they are written and evicted at once.
         let log = &backfill.log;
         let staged = &backfill.staged;
         let roll = RollLimits { segment_bytes: u64::MAX, ..events.roll_limits(log.raft_group()) };
         staged.writer().flush(&self.backend, true, roll).await?;
         staged.evict(usize::MAX);
+
+        // A restart deletes what is only staged. A merge after each segment bounds what must be fetched
+        // again.
         let segment_bytes = events.roll_limits(log.raft_group()).segment_bytes.min(BACKFILL_SEGMENT_BYTES);
         match backfill.next_range().is_none() || staged.stored_bytes() >= segment_bytes {
             true => self.commit_backfill(backfill, events).await,

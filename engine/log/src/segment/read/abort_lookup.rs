@@ -30,18 +30,26 @@ impl<B: IoBackend> Reader<'_, B> {
         let Some(last) = batches().filter(|batch| batch.is_transactional()).last() else {
             return Ok(Vec::new());
         };
+
+        // A marker follows its transaction's records. So it is either among these batches or after them.
         let mut aborted: Vec<_> =
             batches().filter_map(|batch| AbortedTransaction::of(batch.bytes())).collect();
+
         let end = last.next_offset();
         let mut next = last.next_offset();
         while let Some(range) = self.next_chunk_with_aborts(backend, budget, next, end).await? {
             let runs = self.read(backend, budget, range.start, range.end, CHUNK_BYTES).await?;
+            // The read may stop before the end of the range, and the search then continues after its last
+            // batch. Without any batch, it must still advance.
             next = range.end;
             for batch in runs.iter().flat_map(|run| Batches::new(run)) {
                 aborted.extend(AbortedTransaction::of(batch.bytes()).filter(|one| one.first_offset < end));
                 next = batch.next_offset();
             }
         }
+
+        // The search on disk has stopped where the cache begins. There is no await since, so no eviction can
+        // have opened a gap.
         aborted.extend(self.segments.inner().cache.aborted(next, end));
         aborted.sort_unstable_by_key(|one| one.first_offset);
         Ok(aborted)
@@ -64,12 +72,15 @@ impl<B: IoBackend> Reader<'_, B> {
                     continue;
                 }
                 Ok(found) => return Ok(found),
+                // A segment that was trimmed or replaced during the lookup is not corrupt.
                 Err(_) if !self.segments.is_listed(view.id()) => continue,
+                // Each index is rebuilt once. A second fault is reported, or the loop might never end.
                 Err(fault) if rebuilt.replace(view.id()) == Some(view.id()) => Err(fault),
                 Err(fault) => {
                     self.segments.repairer().rebuild_index_after_fault(backend, budget, &view, fault).await
                 }
             };
+
             if let Err(fault) = fault
                 && self.segments.is_listed(view.id())
             {

@@ -64,9 +64,12 @@ impl<B: IoBackend> Reader<'_, B> {
         if let Some(known) = self.segments.spec.open_files.block(self.segments.owner, segment, block) {
             return Ok(known);
         }
+
         let file = self.index_file(backend, view).await?;
         let position = block_position(block);
         let bytes = self.index_bytes(&file, segment, position).await?;
+
+        // Only verified blocks enter the cache, so a hit needs no check.
         let seed = SegmentSeed::of(self.segments.spec.seed, segment);
         let parsed = IndexBlock::parse(&bytes, seed, block, view.entries_in_block(block)).map_err(|at| {
             let path = self.segments.path_of(segment, FileKind::Index);

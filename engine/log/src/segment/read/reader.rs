@@ -127,12 +127,19 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
     async fn refill(&mut self) -> Checked<()> {
         let (start, end) = (self.buffer.end(), self.plan_end().await?);
         let file = self.segments.reader().log_file(self.backend, self.view).await?;
+
+        // Direct I/O needs an aligned destination. So the kept bytes end at a block boundary, where the new
+        // chunks continue them.
         let kept = self.buffer.from(self.position).len();
         let first = kept.next_multiple_of(BLOCK_BYTES);
         let len = first + (end - start) as usize;
         let mut buf = self.backend.buf_unzeroed(len);
         buf.bytes_mut()[first - kept..first].copy_from_slice(self.buffer.from(self.position));
+
+        // The old buffer is released before the wait for the disk.
         self.buffer = ReadBuffer::default();
+
+        // Requests are whole chunks, because only a whole chunk can be verified.
         let mut at = first;
         let mut request_bytes = (self.budget.request_bytes / CHUNK_BYTES).max(1) * CHUNK_BYTES;
         while at < len && self.failed.is_none() {
@@ -142,10 +149,14 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
             (read, buf) = self.read(&file, buf, &mut blocks, position).await;
             match read {
                 Ok(read) => at += self.verify(&buf.bytes()[blocks], read, position).await,
+                // Smaller requests may still get the chunks before a bad sector.
                 Err(_) if blocks.len() > RETRY_BYTES => request_bytes = RETRY_BYTES,
                 Err(error) => self.failed = Some(ReadFault::read(&self.path(), position, &error)),
             }
         }
+
+        // A fault is kept until the intact batches before it are returned. The padding of a sealed segment's
+        // last block is cut off, since it is no batch.
         let intact = first - kept..at.min(first + (self.view.disk_bytes() - start) as usize);
         self.buffer = ReadBuffer { position: start - kept as u64, bytes: buf.freeze(&[]).slice(intact) };
         Ok(())
@@ -160,12 +171,15 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
         position: u64,
     ) -> (io::Result<usize>, B::Buf) {
         let _permit = self.budget.take(blocks.len()).await;
+
+        // The kernel's I/O priority takes the place of the shard's scheduler for these reads.
         if self.budget.is_idle {
             let read = file.read_at_idle_priority(position, blocks.len()).await;
             let read =
                 read.inspect(|bytes| buf.bytes_mut()[blocks.start..][..bytes.len()].copy_from_slice(bytes));
             return (read.map(|bytes| bytes.len()), buf);
         }
+
         let scheduler = &self.segments.spec.open_files.scheduler;
         if self.budget.backs_off {
             scheduler.back_off(self.backend, blocks.len()).await;

@@ -83,6 +83,9 @@ impl BatchSplitter {
             let Some(rest) = self.complete(piece, classify)? else { return Ok(()) };
             piece = rest;
         }
+
+        // The output is one slice from the first selected batch on. So the callback must not skip a batch
+        // after it has taken one.
         let mut run = None;
         let mut at = 0;
         while !self.stopped {
@@ -102,9 +105,12 @@ impl BatchSplitter {
             at += batch.total_bytes();
             self.position += batch.total_bytes() as u64;
         }
+
         if let Some(start) = run {
             self.out.push(piece.slice(start..at));
         }
+
+        // After a stop the rest is unwanted, and `cut_off_at` must not take it for an incomplete batch.
         if !self.stopped {
             copy::append(&mut self.carry, &piece[at..]);
         }

@@ -115,9 +115,13 @@ impl<B: IoBackend> Reader<'_, B> {
         from: Offset,
         matches: Matches<'_>,
     ) -> Checked<TimeMatch> {
+        // Producers choose the timestamps, so they are not sorted and a binary search is impossible.
         for chunk in 0..view.entry_count() {
             let entry = self.entry(backend, view, chunk).await?;
             let last = view.base_offset() + u64::from(entry.last_offset());
+
+            // A batch counts in the chunk in which it starts. A matching chunk may still have no result: its
+            // match may be below `from`, or its timestamps unknown.
             if entry.batches() > 0 && may_match(entry.max_timestamp(), matches) && last >= from.0 {
                 let found = self.time_in_chunk(backend, budget, view, chunk, &entry, from, matches).await?;
                 if found.is_some() {

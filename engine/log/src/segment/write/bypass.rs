@@ -92,21 +92,32 @@ impl<B: IoBackend> BypassWriter<'_, B> {
     /// bytes. `None` if their locations cannot be determined yet.
     pub(crate) fn plan_bypass(self, from_index: u64, bytes_min: usize) -> Option<BypassWrite<B>> {
         let inner = &mut *self.segments.inner_mut();
+
+        // Even if this plan fails, the next flush then allocates space and opens the file for later ones.
         inner.bypass.is_wanted = true;
+
         let active = inner.active.clone().filter(|active| inner.writer.closed != Some(active.base_offset))?;
         let file = self.segments.spec.open_files.get(
             self.segments.owner,
             self.segments.id(active.base_offset),
             FileKind::Durable,
         )?;
+
+        // A bypass write never extends the file, so it stays within the space that a flush has allocated.
         let referenced = inner.planned_references(&active, from_index, bytes_min)?;
         let blocks = referenced.first()?.written.start..referenced.last()?.written.end;
         if inner.writer.retired || blocks.end > inner.writer.allocated? {
             return None;
         }
+
+        // The first block may begin with earlier batches that are not flushed yet, and must have their bytes.
+        debug_assert!(blocks.start >= active.flushed_bytes, "a flushed block is never rewritten");
         let batches = inner.cache.pending().chain(&inner.bypass.uncommitted).map(|batch| batch.bytes.clone());
         let mut stream: BatchStream = std::iter::once(active.tail.clone()).chain(batches).collect();
         stream.consume(blocks.start - active.flushed_bytes, |_| {});
+
+        // The blocks are reserved before the write starts, so that no flush or seal overwrites them
+        // meanwhile.
         let locations = referenced.iter().map(|one| (one.index, one.location)).collect();
         referenced.into_iter().for_each(|one| inner.bypass.add_reference(one));
         inner.bypass.writing += 1;
@@ -124,9 +135,11 @@ impl<B: IoBackend> BypassWriter<'_, B> {
         backend: &B,
         mut bypass_write: BypassWrite<B>,
     ) -> Result<Option<Bytes>> {
+        // The spare block is for the end of the last batch, which is added after the write.
         let mut buf = backend.buf_unzeroed(bypass_write.bytes() + BLOCK_BYTES);
         buf.truncate(bypass_write.bytes());
         bypass_write.stream.fill(buf.bytes_mut());
+
         let file = &bypass_write.file;
         let position = bypass_write.blocks.start;
         let segment = bypass_write.locations[0].1.segment;
@@ -145,10 +158,14 @@ impl<B: IoBackend> BypassWriter<'_, B> {
                 buf,
             ),
         };
+
+        // Slices are volatile writes, and the blocks must be durable before the journal references them.
         let mut written = written.map_err(|error| write_failed(&path, "write to", &error));
         if written.is_ok() && bypass_write.slice_bytes.is_some() {
             written = file.sync_data().await.map_err(|error| sync_failed(&path, &error));
         }
+
+        // Recovery finds the blocks by path, so a write to a deleted or moved file does not count.
         let is_stored = match written {
             Ok(()) if matches!(file.is_at(&path), Ok(false)) => {
                 let files = &self.segments.spec.open_files;
@@ -159,16 +176,21 @@ impl<B: IoBackend> BypassWriter<'_, B> {
             Err(error) if error.code == Code::DiskFull => Ok(false),
             written => written.map(|()| true),
         };
+
+        // No frame will reference a write that was not stored, and the flush must not skip its blocks.
         let inner = &mut *self.segments.inner_mut();
         if !matches!(is_stored, Ok(true)) {
             bypass_write.locations.iter().for_each(|(_, location)| inner.bypass.withdraw(*location));
             inner.writer.failed |= is_stored.is_err();
         }
+        // A seal may be waiting for this write, so this precedes every return.
         inner.bypass.writing -= 1;
         self.segments.bypass_done.notify_all();
         if !is_stored? {
             return Ok(None);
         }
+
+        // With the end of the last batch, the buffer has all batches whole, and the cache can share it.
         let BypassWrite { locations, mut stream, .. } = bypass_write;
         let (first, last) = (locations[0].1, locations[locations.len() - 1].1);
         let tail = &mut [0; BLOCK_BYTES][..(last.end() % BLOCK) as usize];
@@ -259,6 +281,9 @@ impl<B: IoBackend> BypassWriter<'_, B> {
         let blocks = reference.location.referenced();
         let files = &self.segments.spec.open_files;
         let bytes = reference.location.referenced_bytes() as usize;
+
+        // A missing file has lost the batch. Any other failure to open it may be a wrong owner, which must
+        // stop the start instead of marking intact records as corrupt.
         let read = match files.with_descriptor(backend, || backend.open(&path, Access::READ)).await {
             Ok(file) => {
                 files.with_descriptor(backend, || read_retry::read_at(&file, blocks.start, bytes)).await
@@ -270,6 +295,7 @@ impl<B: IoBackend> BypassWriter<'_, B> {
                 return Err(self.segments.label().annotate(Error::new(Code::ReadFailed, message)));
             }
         };
+
         let what = match read.map(|blocks| reference.batch(&blocks)) {
             Ok(Some(batch)) => return Ok(Ok(batch)),
             Ok(None) => "a batch that bypassed the journal does not match its checksum".to_owned(),

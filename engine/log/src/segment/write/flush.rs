@@ -392,12 +392,16 @@ impl<B: IoBackend> Writer<'_, B> {
             FileKind::Log,
         ) {
             Some(file) => file,
+            // A file that should have blocks is never created: it would have zeros in their place.
             None if flushed_bytes == 0 => self.create(backend, base_offset, FileKind::Log).await?,
             None => match self.open_existing(backend, base_offset, FileKind::Log).await? {
                 OpenOutcome::Open(file) => file,
                 broken => return Ok(broken),
             },
         };
+
+        // The size is checked before the first allocation, which would extend a truncated file and hide the
+        // loss.
         if self.segments.inner().writer.allocated.is_none() {
             let path = self.segments.path(base_offset, FileKind::Log);
             let size = file.size().map_err(|error| write_failed(&path, "read the size of", &error))?;
@@ -429,6 +433,7 @@ impl<B: IoBackend> Writer<'_, B> {
                 );
                 Ok(OpenOutcome::Open(file))
             }
+            // The caller continues without a missing file. Any other error says nothing about its contents.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Ok(OpenOutcome::Broken(format!("{} is missing", path.display())))
             }
@@ -481,6 +486,9 @@ impl<B: IoBackend> Writer<'_, B> {
         if self.segments.inner().writer.dir_made {
             return Ok(());
         }
+
+        // Each directory that is created here is a new entry in its parent. They are found first, because
+        // afterwards they look like the others.
         let dir = &self.segments.spec.dir;
         let files = &self.segments.spec.open_files;
         let mut to_sync: Vec<&Path> = dir.ancestors().skip(1).take(3).collect();
@@ -491,6 +499,7 @@ impl<B: IoBackend> Writer<'_, B> {
                 Err(error) => return Err(write_failed(missing, "stat", &error)),
             }
         }
+
         let made = files.with_descriptor(backend, || backend.create_dir_all(dir)).await;
         made.map_err(|error| write_failed(dir, "create", &error))?;
         to_sync.iter().for_each(|dir| self.note_dirty_dir(dir));
@@ -536,12 +545,15 @@ impl<B: IoBackend> Writer<'_, B> {
             FileKind::Index,
         ) {
             Some(file) => file,
+            // Only the first write has the header. A file that is created later would lack it and the earlier
+            // entries.
             None if write.position == 0 => self.create(backend, base_offset, FileKind::Index).await?,
             None => match self.open_existing(backend, base_offset, FileKind::Index).await? {
                 OpenOutcome::Open(file) => file,
                 broken => return Ok(broken),
             },
         };
+
         let mut buf = backend.buf_unzeroed(write.blocks.len());
         buf.bytes_mut().copy_from_slice(&write.blocks);
         self.write(&file, buf, write.position, base_offset, FileKind::Index).await?;

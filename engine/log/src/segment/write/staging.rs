@@ -126,10 +126,16 @@ impl<B: IoBackend> Writer<'_, B> {
         let Some(first) = staged.inner().sealed.first().map(|first| first.base_offset) else {
             return Ok(true);
         };
+
+        // Tombstones below the horizon may be gone, and nothing would supersede the older records of their
+        // keys.
         if first < self.segments.compaction().tombstone_horizon().0 {
             let message = "failed to backfill records below the tombstone horizon: deleted keys could return";
             return Err(Error::new(Code::NotReady, message));
         }
+
+        // Flushes append to the segment list, which must stay sorted. So all older batches must be sealed
+        // before the staged segments follow them.
         let is_older = |base_offset: u64| base_offset < first;
         if self.segments.inner().cache.pending().next().is_some_and(|batch| is_older(batch.base_offset)) {
             return Ok(false);
@@ -137,6 +143,8 @@ impl<B: IoBackend> Writer<'_, B> {
         if self.segments.inner().active.as_ref().is_some_and(|active| is_older(active.base_offset)) {
             self.seal_active(backend).await?;
         }
+
+        // There is no await from here on, so a read or a checkpoint sees all of the merge or none.
         let inner = &mut *self.segments.inner_mut();
         let joined = std::mem::take(&mut staged.inner_mut().sealed);
         let end = joined.last().expect("the list is not empty").end_offset;

@@ -71,6 +71,8 @@ impl<B: IoBackend> Writer<'_, B> {
                 kind,
             ) {
                 Some(file) => file,
+                // The file was closed since its write. An fsync covers the file, whichever descriptor wrote
+                // to it.
                 None => {
                     let open = || backend.open(&path, FileKind::WRITE_EXISTING);
                     match self.segments.spec.open_files.with_descriptor(backend, open).await {
@@ -82,6 +84,8 @@ impl<B: IoBackend> Writer<'_, B> {
             let _busy = self.segments.spec.open_files.filesystem_work.enter(backend);
             file.sync_data().await.map_err(|error| sync_failed(&path, &error))?;
         }
+
+        // Partitions share their parent directories, so another one's fsync may have covered the new entry.
         let files = &self.segments.spec.open_files;
         for (dir, created) in dirs {
             if !files.dir_syncs.covers(dir, *created)
