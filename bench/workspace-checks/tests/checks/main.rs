@@ -5,6 +5,7 @@
 mod dependencies;
 mod lexing;
 mod purity;
+mod release_names;
 mod root_folder;
 mod shared_build;
 #[path = "../../../../engine/io/src/skip.rs"]
