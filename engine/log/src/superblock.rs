@@ -99,6 +99,7 @@ impl Superblock {
         assert!(name.len() <= NAME_BYTES_MAX, "a node name of {} bytes", name.len());
         let mut node_name = [0; 256];
         node_name[..name.len()].copy_from_slice(name);
+
         let layout = Layout {
             crc: 0,
             format_version: self.format_version,
@@ -116,6 +117,8 @@ impl Superblock {
             node_name_len: name.len() as u16,
             node_name,
         };
+
+        // The checksum covers the whole block, and the fields of disabled features must be zero.
         block.fill(0);
         rkyv::api::serialize_using::<_, Failure>(&layout, &mut Buffer::from(&mut block[..LAYOUT_BYTES]))
             .expect("a block holds the superblock");
@@ -123,6 +126,7 @@ impl Superblock {
             member.encode(block);
         }
         self.layout.encode(block);
+
         let crc = crc32c::crc32c(&block[4..]);
         block[..4].copy_from_slice(&crc.to_le_bytes());
     }
@@ -186,6 +190,9 @@ impl Superblock {
             );
             return Err(Error::new(Code::Unsupported, message));
         }
+
+        // The directory may hold anything that an enabled feature writes, which this build would take for
+        // corruption.
         let unknown = self.features & !FEATURES_KNOWN;
         if unknown != 0 {
             let message = format!(

@@ -38,21 +38,31 @@ impl WrittenBatches {
         batches: &[(EntryKey, Range<usize>)],
         freeze: impl FnOnce() -> Bytes,
     ) {
+        // One cached batch keeps the whole buffer in memory, so copies are cheaper for a buffer with few of
+        // them.
         let used: usize = batches.iter().map(|(_, at)| at.len()).sum();
         if used < len / 4 * 3 {
             return;
         }
+
+        // A batch that is never committed is never taken out. Dropping a whole generation bounds those.
         let [newer, older] = &mut self.generations;
         if self.newer_bytes > GENERATION_BYTES {
             *older = std::mem::take(newer);
             self.newer_bytes = 0;
         }
         self.newer_bytes += len;
+
+        // Consumed batches stay longest in the cache. While it misses, they are left out, and so get copied,
+        // if they would pin a buffer that they fill less than half.
         let buffer = freeze();
         let is_read = |key: &EntryKey| !self.unread.contains(&key.0);
         let read: usize = batches.iter().filter(|(key, _)| is_read(key)).map(|(_, at)| at.len()).sum();
         self.bytes_after_miss = self.bytes_after_miss.saturating_sub(len);
         let copies_read = read < len / 2 && self.bytes_after_miss > 0;
+
+        // The rest of the buffer is charged to the batches that keep it in memory, in proportion to their
+        // sizes.
         for (key, at) in batches.iter().filter(|(key, _)| !(copies_read && is_read(key))) {
             let payers = match is_read(key) {
                 true => read,

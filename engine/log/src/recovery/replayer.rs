@@ -137,23 +137,31 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             self.orphans.frame(frame);
             return Ok(());
         };
+
         let is_entry = frame.kind.is_entry();
         if is_entry && was_truncated(raft_group, lsn, frame) {
             return Ok(());
         }
+
+        // With other voters, an entry replaces all from its index on. Those no longer pin a journal file, and
+        // an unreadable batch among them is no loss.
         if is_entry && !raft_group.is_sole_voter {
             raft_group.log.replaced_from(frame.index);
             raft_group.unread.take_if(|unread| unread.index >= frame.index);
         }
+
         if raft_group.log.touched(file_seq, if is_entry { frame.index } else { 0 }) {
             self.by_file.entry(file_seq).or_default().push(frame.raft_group);
         }
+
         match frame.kind {
             FrameKind::Checkpoint if lsn == raft_group.base => {
                 let covered = raft_group.log.state().start.index.0.min(frame.index);
                 raft_group.log.checkpointed(raft_group.base_file_seq, covered);
                 raft_group.commit = raft_group.commit.max(raft_group.log.state().hard_state.commit.0);
             }
+            // The checkpoint has a newer term and vote than any frame before it. A commit index stays true
+            // wherever it is.
             FrameKind::HardState => {
                 if lsn > raft_group.base {
                     raft_group.log.set_hard_state(frames::to_hard_state(frame));

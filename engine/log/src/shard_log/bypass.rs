@@ -143,7 +143,10 @@ impl<B: IoBackend> ShardLog<B> {
     pub(super) fn plan_bypass(&self, log: &RaftGroupLog<B>, write: &Write) -> Option<BypassWrite<B>> {
         let segments = log.segments()?;
         let first = write.entries.first()?.index.0;
+
+        // Any write may replace uncommitted entries, so this precedes the checks of its size.
         segments.bypass().replace_from(first);
+
         let bytes_min = self.spec.limits.journal_bypass_bytes_min;
         let batches = write.entries.iter().filter(|entry| entry.kind == EntryKind::Batch);
         let bytes = batches
@@ -151,6 +154,9 @@ impl<B: IoBackend> ShardLog<B> {
             .map(|entry| entry.data.len())
             .filter(|bytes| *bytes >= bytes_min / BATCH_MIN_DIVISOR);
         let is_large = self.bypass.is_enabled.get() && bytes_min > 0 && bytes.sum::<usize>() >= bytes_min;
+
+        // A batch's position depends on all batches before it, so small ones are tracked after a large one
+        // too.
         if is_large || segments.bypass().is_tracking_uncommitted() {
             segments.bypass().track_uncommitted(batches.map(BatchRef::of));
         }
@@ -158,6 +164,9 @@ impl<B: IoBackend> ShardLog<B> {
             return None;
         }
         self.bypass.wanted_at.set(self.stats.get().record_bytes);
+
+        // Recovery reads all referenced bytes back. At the limit, batches take the journal until checkpoints
+        // have ended some references.
         if self.referenced_bytes() >= self.journal_bytes() {
             self.checkpoint_referenced();
             return None;
@@ -191,6 +200,8 @@ impl<B: IoBackend> ShardLog<B> {
         let log = self.raft_group(raft_group).expect("a Raft group that is written to exists");
         let this = self.this.upgrade().expect("the log is alive while it is borrowed");
         let number = bypass.hold(append, true);
+
+        // Small appends would wait behind one large write on the device. They can pass between slices.
         if self.open_files.scheduler.has_small_appends(self.backend.recent())
             && bypass.held_bytes.get() <= SLICED_BACKLOG_BYTES_MAX
         {
@@ -199,12 +210,15 @@ impl<B: IoBackend> ShardLog<B> {
             run.slice_pause = self.bypass_delay() / run.bytes().div_ceil(slice_bytes) as u32;
             bypass.sliced.borrow_mut().insert(number, raft_group);
         }
+
+        // These batches hardly fill the journal, so its own checkpoints would end the references too late.
         bypass.idle_since.set(None);
         bypass.referenced.borrow_mut().insert(raft_group);
         bypass.bytes_since_checkpoints.set(bypass.bytes_since_checkpoints.get() + run.bytes() as u64);
         if bypass.bytes_since_checkpoints.get() >= self.journal_bytes() / CHECKPOINT_INTERVAL_DIVISOR {
             self.checkpoint_referenced();
         }
+
         drop(self.backend.spawn(async move { this.write_bypass(&log, number, run).await }));
     }
 

@@ -142,10 +142,13 @@ impl<B: IoBackend> ShardLog<B> {
             running.push_back(Box::pin(
                 self.backend.spawn(async move { this.checkpoint(&log, &*events).await }),
             ));
+
+            // The limit is read each time, because it rises when the journal runs short of free files.
             while running.len() >= self.checkpoint_concurrency() {
                 running.pop_front().expect("the queue is not empty").await?;
             }
         }
+
         for one in running {
             one.await?;
         }
@@ -168,12 +171,14 @@ impl<B: IoBackend> ShardLog<B> {
             self.checkpoint_in_parts(log, machine).await;
             return Ok(());
         }
+
         if self.exceeds_inline_limit(log) {
             self.flush_to_segments(log, events, true).await?;
         }
         let Some(machine) = events.machine_snapshot(log.raft_group()).filter(|_| !log.is_removed()) else {
             return Ok(());
         };
+
         // The applied point, the segment state and the machine snapshot must be captured without an await in
         // between.
         let mut state = log.state().clone();
@@ -182,6 +187,7 @@ impl<B: IoBackend> ShardLog<B> {
             segments.writer().sync(&self.backend).await?;
         }
         state.machine = machine;
+        // After a reset during the fsync, this state belongs to a log that no longer exists.
         if !log.is_removed() && log.incarnation() == incarnation {
             // Use the current hard state, so that this checkpoint does not revert a vote or term that was
             // queued during the fsync.

@@ -40,6 +40,8 @@ impl<B: IoBackend> ShardLog<B> {
     ) -> Result<()> {
         let from = log.high_watermark();
         let segments = log.segments().expect("only partitions have records");
+
+        // All checks precede the first push, which panics on an overlap and cannot be undone.
         let batches = validate_batches(runs, (from, end))?;
         if end <= from
             || end > snapshot.next_offset
@@ -50,8 +52,12 @@ impl<B: IoBackend> ShardLog<B> {
                 "the records do not continue the existing backup; make a new backup",
             ));
         }
+
+        // There is no await between these two, so a checkpoint has the batches and their offsets or neither.
         batches.into_iter().for_each(|batch| segments.push(batch));
         self.follow_snapshot(log, snapshot, end);
+
+        // Nothing reads a backup while it is written, so the cache would only grow.
         segments.writer().flush(&self.backend, true, events.roll_limits(log.raft_group())).await?;
         segments.evict(usize::MAX);
         Ok(())

@@ -75,6 +75,8 @@ impl Superblock {
             return Err(Error::new(Code::Corrupt, format!("the superblock of {} is missing", dir.display())));
         };
         change(&mut block)?;
+
+        // An interrupted update may have reached one copy only, so the newest copy alone proves nothing.
         let mut holders = 0;
         for name in COPIES {
             let copy = super::read(backend, &dir.join(name)).await?;
@@ -86,6 +88,8 @@ impl Superblock {
         if holders == COPIES.len() {
             return Ok(false);
         }
+
+        // One copy is durable before the other is touched, so a crash tears at most one.
         for _ in COPIES {
             block.store(backend, dir).await?;
         }

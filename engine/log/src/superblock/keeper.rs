@@ -46,6 +46,9 @@ impl<B: IoBackend> SuperblockKeeper<B> {
             held.extend(file.read_at(0, BLOCK_BYTES).await.ok().as_deref().and_then(Superblock::decode));
             named.push(read(backend, path).await?.as_deref().and_then(Superblock::decode));
         }
+
+        // An update may have gone to the files that the paths name now, so those count too. Another node's
+        // superblock is never overwritten.
         let known = || held.iter().chain(named.iter().flatten());
         let is_own = |own: &Superblock| known().all(|copy| copy.directory_id == own.directory_id);
         let newest = known().max_by_key(|copy| copy.sequence).filter(|_| held.first().is_some_and(is_own));
@@ -53,6 +56,7 @@ impl<B: IoBackend> SuperblockKeeper<B> {
             let message = "the open copies are unreadable, or the directory has those of another node";
             return Err(Error::new(Code::Corrupt, message));
         };
+
         let is_current =
             |copy: &Superblock| Superblock { sequence: newest.sequence, ..copy.clone() } == *newest;
         for (name, copy) in COPIES.into_iter().zip(&named) {
@@ -60,6 +64,8 @@ impl<B: IoBackend> SuperblockKeeper<B> {
                 newest.write(backend, &self.dir, name).await?;
             }
         }
+
+        // Later updates go to the new files, so the old ones would fall behind.
         *self = SuperblockKeeper::open(backend, &self.dir).await?;
         Ok(())
     }

@@ -67,6 +67,7 @@ impl<B: IoBackend> Writer<'_, B> {
         if !force && self.segments.unflushed_bytes() < CHUNK_BYTES as u64 {
             return Ok(FlushStats::default());
         }
+
         let _write_lock = self.segments.write_lock.acquire(1).await;
         self.segments.check_failed()?;
         let mut done = FlushStats::default();
@@ -75,6 +76,8 @@ impl<B: IoBackend> Writer<'_, B> {
         }
         self.segments.inner_mut().writer.roll = Some(roll);
         self.segments.spec.open_files.recycled.written_at.set(backend.now());
+
+        // The bound ends the flush although producers keep appending, so that an fsync gets the lock.
         let mut left = self.segments.inner().cache.pending_bytes()
             + if force { WRITE_GROUP_BYTES_MAX as u64 } else { 0 };
         let mut ahead = None;
@@ -143,6 +146,9 @@ impl<B: IoBackend> Writer<'_, B> {
         if bytes == 0 {
             return None;
         }
+
+        // The blocks that a bypass write has covered are skipped. The journal may reference them, and a
+        // second write could tear them.
         let position = next.flushed_bytes;
         let end = next.flushed_bytes + next.whole_blocks() as u64;
         let mut blocks = Vec::new();
@@ -156,6 +162,8 @@ impl<B: IoBackend> Writer<'_, B> {
             stream.consume(skipped.end - skipped.start, |_| {});
             at = skipped.end;
         }
+
+        // The checksums cover all batches, including the skipped blocks.
         next.take(self.segments.spec.seed, inner.cache.pending().skip(skip).take(batches));
         next.take_tail(stream.rest());
         Some(Box::new(Step { next, batches, bytes: bytes as u64, position, blocks }))
@@ -324,6 +332,7 @@ impl<B: IoBackend> Writer<'_, B> {
             self.segments.id(base_offset),
             FileKind::Durable,
         );
+
         let seal = ActiveSegment::clone(&active).seal(self.segments.spec.seed);
         let file = match self.open_active(backend, base_offset, active.flushed_bytes).await? {
             OpenOutcome::Open(file) => Some(file),
@@ -334,6 +343,8 @@ impl<B: IoBackend> Writer<'_, B> {
                 self.segments.spec.open_files.get(self.segments.owner, segment, FileKind::Log)
             }
         };
+
+        // Space comes first, so that a full disk fails the seal before anything is written.
         if let Some(file) = file.as_ref().filter(|_| seal.block.is_some()) {
             self.allocate(backend, file, base_offset, seal.segment.file_bytes(), 0).await?;
         }
@@ -351,6 +362,9 @@ impl<B: IoBackend> Writer<'_, B> {
             self.truncate(backend, file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept))
                 .await?;
         }
+
+        // The segment list changes last. After an error the segment is still active, and the next flush seals
+        // it again.
         done.sealed += 1;
         let inner = &mut *self.segments.inner_mut();
         inner.sealed.push(seal.segment);
