@@ -71,7 +71,7 @@ pub struct Common {
     /// The I/O backend to measure, or several to compare, such as `ring,glommio`. Targets apply to the first;
     /// the other backends' parts get their name as a suffix. Default: the backend that nodes use, or all for
     /// `backends`.
-    #[arg(long, alias = "host", value_name = "BACKENDS", value_delimiter = ',', global = true)]
+    #[arg(long, value_name = "BACKENDS", value_delimiter = ',', global = true)]
     pub io_backend: Vec<String>,
 }
 
@@ -86,14 +86,12 @@ impl Common {
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum BenchCommand {
     /// Measure the machine without Flumen: round trips, durable writes, minimal servers and bandwidth.
-    #[command(alias = "floor")]
     Baseline {
         /// Instead, compare writing large batches twice (journal and segment) with writing them once.
         #[arg(long)]
         runs: bool,
     },
     /// Compare the I/O backends: baselines, latency, throughput, and resource use when busy and idle.
-    #[command(alias = "hosts")]
     Backends,
     /// Measure produce latency with one request in flight.
     Ack,
@@ -253,9 +251,10 @@ mod tests {
 
     #[test]
     fn options_are_accepted_before_and_after_the_subcommand() {
-        for line in
-            ["floor --rounds 3 --seconds 0.5 --cpus 1,3-4", "--rounds 3 --seconds 0.5 --cpus 1,3-4 floor"]
-        {
+        for line in [
+            "baseline --rounds 3 --seconds 0.5 --cpus 1,3-4",
+            "--rounds 3 --seconds 0.5 --cpus 1,3-4 baseline",
+        ] {
             let args = parse(line).unwrap();
             assert_eq!((args.command, args.common.rounds), (BenchCommand::Baseline { runs: false }, 3));
             assert_eq!(args.common.seconds, Duration::from_millis(500));
@@ -265,21 +264,19 @@ mod tests {
 
     #[test]
     fn the_default_rounds_are_enough_for_a_verdict() {
-        let args = parse("floor").unwrap();
+        let args = parse("baseline").unwrap();
         assert_eq!(usize::from(args.common.rounds), crate::measure::claim::ROUNDS_MIN);
     }
 
     #[test]
-    fn released_names_still_work() {
-        let parsed = |line| parse(line).map(|args| (args.command, args.common.io_backend)).unwrap();
-        assert_eq!(parsed("floor --host plain"), parsed("baseline --io-backend plain"));
-        assert_eq!(parsed("hosts"), (BenchCommand::Backends, Vec::new()));
-    }
-
-    #[test]
     fn invalid_arguments_are_rejected() {
-        for line in ["floor --rounds 0", "floor --seconds nan", "floor --seconds -1", "floor --cpus a", "fly"]
-        {
+        for line in [
+            "baseline --rounds 0",
+            "baseline --seconds nan",
+            "baseline --seconds -1",
+            "baseline --cpus a",
+            "fly",
+        ] {
             assert!(parse(line).is_err(), "{line}");
         }
     }

@@ -122,10 +122,10 @@ mod tests {
     #[test]
     fn another_binary_gets_the_same_arguments() {
         let mut today = Command::new("/today/flumen");
-        today.args(["start", "--form", "1=a:1"]);
+        today.args(["start", "--initial-cluster", "1=a:1"]);
         let earlier = with_program(Path::new("/earlier/flumen"), &today);
         assert_eq!(earlier.get_program(), OsStr::new("/earlier/flumen"));
-        assert!(earlier.get_args().eq(["start", "--form", "1=a:1"]));
+        assert!(earlier.get_args().eq(["start", "--initial-cluster", "1=a:1"]));
         assert!(program(Path::new("no/such/program")).is_err_and(|error| error.message.contains("no/such")));
     }
 }

@@ -18,8 +18,8 @@ use flumen_cli::args::node::{ShowConfigArgs, StartArgs};
 use flumen_cli::args::operations::ConfigCommand;
 use flumen_cli::exit::Exit;
 use flumen_cli::print;
+use flumen_config::LoadedConfig;
 use flumen_config::import::{Import, NoteKind};
-use flumen_config::{KeyNames, LoadedConfig};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -71,10 +71,7 @@ fn show_config(args: &ShowConfigArgs, json: bool) -> Exit {
     }
     match LoadedConfig::read(args.config.config.as_deref(), &args.config.overrides()) {
         Ok(loaded) if json => print::out(&flumen_config::effective_json(&loaded)),
-        Ok(loaded) => print::out(&flumen_config::effective_text(
-            &loaded,
-            print::label(KeyNames::Documented, KeyNames::Released),
-        )),
+        Ok(loaded) => print::out(&flumen_config::effective_text(&loaded)),
         Err(error) => {
             print::report_error(&error.message);
             return Exit::Config;

@@ -3,52 +3,38 @@
 //!
 //! Under systemd, each line has the priority prefix that sd-daemon(3) describes.
 
-mod filter;
-mod json;
 mod stalls;
-mod text;
 
 pub(crate) use stalls::StallNotes;
 
-use filter::LogFilter;
 use flumen_cli::print::escape;
 use flumen_config::LogFormat;
 use flumen_model::{Code, Error, Result};
-use json::JsonFormat;
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::field::Field;
 use tracing::{Level, Metadata};
 use tracing_subscriber::field::MakeExt;
-use tracing_subscriber::filter::{FilterFn, filter_fn};
+use tracing_subscriber::filter::{FilterExt, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::{FormatFields, Writer, debug_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{Registry, reload};
+use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
-type Filter = FilterFn<Box<dyn Fn(&Metadata<'_>) -> bool + Send + Sync>>;
-
-static FILTER: OnceLock<reload::Handle<Filter, Registry>> = OnceLock::new();
-static IS_AUDITED: AtomicBool = AtomicBool::new(false);
+static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 /// With security, these are logged at every `log_level`, which a user with AlterConfigs can change.
 const AUDIT_TARGETS: [&str; 3] = ["flumen_access::audit", "flumen_connection::audit", "flumen_peers::audit"];
 
-/// The filter's result is cached per call site, so a disabled event takes no lock.
-fn filter(level: &str) -> Result<Filter> {
-    let filter = LogFilter::parse(level)
-        .map_err(|error| Error::new(Code::InvalidSetting, format!("invalid log_level {level:?}: {error}")))?;
-    let is_audited = IS_AUDITED.load(Ordering::Relaxed);
-    let max_level = filter.max_level().max(is_audited.then_some(Level::INFO).into());
-    let layer: Filter = filter_fn(Box::new(move |event| {
-        filter.enables(event) || (is_audited && AUDIT_TARGETS.contains(&event.target()))
-    }));
-    Ok(layer.with_max_level_hint(max_level))
+/// The result for a target and a level is cached per call site, so a disabled event takes no lock.
+fn filter(level: &str) -> Result<EnvFilter> {
+    EnvFilter::builder()
+        .parse(level)
+        .map_err(|error| Error::new(Code::InvalidSetting, format!("invalid log_level {level:?}: {error}")))
 }
 
 /// Changes the level of the running log.
@@ -62,24 +48,24 @@ pub(crate) fn set_level(level: &str) {
 
 /// Initializes logging. `level` is `info` or a list such as `info,flumen_log=debug`.
 pub(crate) fn start(level: &str, format: LogFormat, is_audited: bool) -> Result<()> {
-    IS_AUDITED.store(is_audited, Ordering::Relaxed);
     let (filter, handle) = reload::Layer::new(filter(level)?);
     let _ = FILTER.set(handle);
+    // This is a filter of its own, because a more specific directive of `level` would override a directive.
+    let audited = AUDIT_TARGETS.into_iter().filter(|_| is_audited);
+    let audit = Targets::new().with_targets(audited.map(|target| (target, Level::INFO)));
     let log = Log { is_journal: is_journal() };
     if log.is_journal {
         let panic_writer = log.line(&Level::ERROR);
         std::panic::set_hook(Box::new(move |panic| panic_writer.write_lines(&format!("{panic}\n"))));
     }
-    let subscriber = tracing_subscriber::registry().with(filter);
-    let layer = tracing_subscriber::fmt::layer().with_writer(log);
-    let started = match format {
-        LogFormat::Text => {
-            let layer = layer.with_ansi(io::stderr().is_terminal()).fmt_fields(text_fields());
-            subscriber.with(layer.event_format(text::TextFormat)).try_init()
-        }
-        LogFormat::Json => subscriber.with(layer.json().event_format(JsonFormat::new())).try_init(),
+    let layer = tracing_subscriber::fmt::layer::<Registry>().with_writer(log);
+    let layer = match format {
+        LogFormat::Text => layer.with_ansi(io::stderr().is_terminal()).fmt_fields(text_fields()).boxed(),
+        LogFormat::Json => layer.json().flatten_event(true).with_current_span(false).boxed(),
     };
-    started
+    tracing_subscriber::registry()
+        .with(layer.with_filter(filter.or(audit)))
+        .try_init()
         .map_err(|error| Error::new(Code::InvalidSetting, format!("failed to initialize logging: {error}")))
 }
 

@@ -176,7 +176,7 @@ fn launch_sized(
     let observer =
         Arc::new(EventSender { events: sender, work: work.clone(), failed: AtomicBool::new(false) });
     let node_handle = handle.clone();
-    tracing::info!(host = host.name(), ?cpus, shards, ?durable, "starting");
+    tracing::info!(io_backend = host.name(), ?cpus, shards, ?durable, "starting");
     let thread = std::thread::Builder::new()
         .name("node".to_owned())
         .spawn(move || {

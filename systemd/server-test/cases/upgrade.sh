@@ -1,5 +1,5 @@
 # Three secured nodes of the previous release get the new package, and restart in turn under load.
-# Node 1 is flumen.service, with the drop-in that 0.1.3 advised. The others run under copies of the packaged unit.
+# Node 1 is flumen.service, with a handwritten drop-in that requires its drive. The others run under copies of the packaged unit.
 readonly UNITS=(flumen flumen-2 flumen-3)
 copy_units() {
     for node in 2 3; do
@@ -49,6 +49,7 @@ for node in 1 2 3; do
 done
 expect 'the check warns of the earlier drop-in' prints '^warn +service.drop_in .*data-directory.conf' flumen tune check
 node=1
+must rm /etc/systemd/system/flumen.service.d/data-directory.conf
 must flumen service install
 expect 'the new drop-in replaces it' prints '^ok +service.drop_in' flumen tune check
 must within 180 admin cluster check --restart

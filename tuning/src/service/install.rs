@@ -1,8 +1,8 @@
 //! The installation of the drop-in, and its comparison with the installed files.
 
-use super::drop_in::{DEFAULT_DATA, DropIn, HEADER, ServiceNeeds};
+use super::drop_in::{DropIn, HEADER, ServiceNeeds};
 use super::mounts::ExpectedMounts;
-use super::unit_files::{LOCAL_UNITS, UnitFile, UnitFiles, logical_lines, setting, word, words};
+use super::unit_files::{LOCAL_UNITS, UnitFile, UnitFiles, setting, words};
 use crate::check::cpu::{CPUS, parse_list};
 use crate::root::Root;
 use flumen_model::node::shell::shell_word;
@@ -13,7 +13,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 const FILE_NAME: &str = "50-flumen.conf";
-/// With these settings, which the manual of 0.1.3 advised, systemd stops the node when one path fails.
+/// With these settings, systemd stops the node when one path fails.
 const STRICT_KEYS: [&str; 2] = ["RequiresMountsFor", "ReadWritePaths"];
 /// The start of the paths of the unit's state directory and default data directory, which its user owns.
 const USER_DIRECTORIES: &str = "/var/lib/flumen";
@@ -34,7 +34,7 @@ pub(crate) struct Problem {
     pub(crate) remedy: String,
 }
 
-/// Writes the drop-ins, and comments out the settings of other drop-ins that they replace.
+/// Writes the drop-ins. The operator's own drop-ins stay as they are, and their faults become warnings.
 ///
 /// # Errors
 /// The configuration has an unsuitable path, or a file cannot be written.
@@ -44,12 +44,7 @@ pub fn install(root: &Root, needs: &ServiceNeeds) -> io::Result<Installation> {
     let files = UnitFiles::read(root);
     let path_for = |unit: &str| Path::new(LOCAL_UNITS).join(format!("{unit}.service.d/{FILE_NAME}"));
     let own = generated(&files).map_or_else(|| path_for("flumen"), |file| file.path.clone());
-    // The new settings come first, so that an interruption never leaves the node with neither.
-    let mut texts = vec![(own, drop_in.text()), (path_for("flumen-tune"), drop_in.tuner_text())];
-    let replaced = Replaced { needs, drop_in: &drop_in, mounts: ExpectedMounts::read(root) };
-    texts.extend(
-        handwritten(&files).filter_map(|file| Some((file.path.clone(), replaced.remove_from(file)?))),
-    );
+    let texts = [(own, drop_in.text()), (path_for("flumen-tune"), drop_in.tuner_text())];
     let mut installation = Installation::default();
     for (path, text) in texts {
         if root.text(&path).as_deref() != Some(text.trim()) {
@@ -73,7 +68,7 @@ pub(crate) fn problems(root: &Root, files: &UnitFiles, needs: &ServiceNeeds) -> 
             return vec![Problem { description, remedy: "Correct the configuration.".to_owned() }];
         }
     };
-    let replaced = Replaced { needs, drop_in: &drop_in, mounts: ExpectedMounts::read(root) };
+    let mounts = ExpectedMounts::read(root);
     let mut problems = Vec::new();
     let mut add =
         |description, remedy: &str| problems.push(Problem { description, remedy: remedy.to_owned() });
@@ -91,11 +86,6 @@ pub(crate) fn problems(root: &Root, files: &UnitFiles, needs: &ServiceNeeds) -> 
         |cpu: &&usize| online.as_ref().is_some_and(|all| !all.iter().any(|one| usize::from(*one) == **cpu));
     if let Some(cpu) = needs.cores.iter().find(is_offline) {
         add(format!("`cores` contains CPU {cpu}, which is not online"), "Correct `cores`.");
-    }
-    for file in handwritten(files) {
-        if replaced.remove_from(file).is_some() {
-            add(format!("{} stops the node when a drive or folder fails", file.path.display()), INSTALL);
-        }
     }
     match generated(files) {
         None if !drop_in.is_empty() => add("the drop-in is missing".to_owned(), INSTALL),
@@ -116,7 +106,7 @@ pub(crate) fn problems(root: &Root, files: &UnitFiles, needs: &ServiceNeeds) -> 
             );
         }
     }
-    for point in needs.folders.iter().filter_map(|folder| replaced.mounts.missing(folder)) {
+    for point in needs.folders.iter().filter_map(|folder| mounts.missing(folder)) {
         add(
             format!("the drive of a tiering folder is not mounted at {}", point.display()),
             &format!("As root: mount {}", shell_word(&point)),
@@ -124,11 +114,11 @@ pub(crate) fn problems(root: &Root, files: &UnitFiles, needs: &ServiceNeeds) -> 
     }
     for (file, key) in handwritten(files).flat_map(|file| STRICT_KEYS.map(|key| (file, key))) {
         let paths = file.values(key).into_iter().flat_map(|value| words(&value));
-        for path in paths.filter(|path| !path.starts_with('-') && !replaced.covers(key, path)) {
+        for path in paths.filter(|path| !path.starts_with('-')) {
             add(
                 format!("{key}={path} in {} stops the node when that path is missing", file.path.display()),
-                "List a folder of tiered storage in `tiering.folders`, and run `sudo flumen service install`. \
-                 Remove any other path that the node can run without.",
+                "Delete it there, and run `sudo flumen service install`, which covers `data` and `tiering.folders`. \
+                 Keep another path only if the node cannot run without it.",
             );
         }
     }
@@ -151,48 +141,6 @@ fn handwritten(files: &UnitFiles) -> impl Iterator<Item = &UnitFile> {
 
 fn settings(text: &str) -> Vec<(&str, &str)> {
     text.lines().filter_map(setting).collect()
-}
-
-/// The settings of other drop-ins that a generated one makes unnecessary.
-struct Replaced<'a> {
-    needs: &'a ServiceNeeds,
-    drop_in: &'a DropIn,
-    mounts: ExpectedMounts,
-}
-
-impl Replaced<'_> {
-    fn covers(&self, key: &str, path: &str) -> bool {
-        let path = self.mounts.resolve(Path::new(path.trim_start_matches('-')));
-        if key == "ReadWritePaths" {
-            return path.starts_with(DEFAULT_DATA)
-                || self.drop_in.writable.iter().any(|outer| path.starts_with(outer));
-        }
-        self.needs
-            .data
-            .iter()
-            .chain(&self.needs.folders)
-            .any(|used| self.mounts.resolve(used).starts_with(&path))
-    }
-
-    /// The text of a file with the replaced settings commented out; `None` if it has none.
-    fn remove_from(&self, file: &UnitFile) -> Option<String> {
-        let mut lines = Vec::new();
-        let mut has_changed = false;
-        for line in logical_lines(&file.text) {
-            let (key, value) =
-                setting(&line).filter(|(key, _)| STRICT_KEYS.contains(key)).unwrap_or_default();
-            let (covered, kept): (Vec<_>, Vec<_>) =
-                words(value).into_iter().partition(|path| self.covers(key, path));
-            if covered.is_empty() {
-                lines.push(line);
-                continue;
-            }
-            has_changed = true;
-            lines.push(format!("# Replaced by `flumen service install`: {line}"));
-            lines.extend(kept.iter().map(|path| format!("{key}={}", word(path))));
-        }
-        has_changed.then(|| lines.join("\n") + "\n")
-    }
 }
 
 /// The node's user must be able to read the file, whatever the umask.

@@ -233,7 +233,7 @@ fn a_record_outlasts_an_installation_without_its_drive_unless_the_node_has_moved
 }
 
 #[test]
-fn an_installation_replaces_the_earlier_advice_and_keeps_all_other_settings() {
+fn an_installation_warns_of_each_required_path_in_another_drop_in_and_leaves_that_file() {
     let machine = Machine::new(&["/mnt/a", "/mnt/b"]);
     let mut node = needs(&["/mnt/a/flumen", "/mnt/b/flumen"], &[]);
     assert_eq!(machine.problems(&node), "the drop-in is missing");
@@ -241,19 +241,24 @@ fn an_installation_replaces_the_earlier_advice_and_keeps_all_other_settings() {
         OLD,
         "[Unit]\r\nRequiresMountsFor=/mnt/a/flumen \\\r\n  /mnt/b\r\n[Service]\nNice=3\nReadWritePaths = /mnt/b/flumen \"/old logs\"",
     );
-    assert!(machine.problems(&node).starts_with(&format!("{OLD} stops the node")));
+    let before = machine.root.text(OLD);
     let installation = install(&machine.root, &node).unwrap();
-    assert_eq!(installation.changed.len(), 3);
-    assert!(
-        matches!(&installation.warnings[..], [only] if only.contains("tiering.folders")),
-        "{installation:?}"
+    assert_eq!((installation.changed.len(), machine.root.text(OLD)), (2, before));
+    let warned = Vec::from_iter(
+        installation
+            .warnings
+            .iter()
+            .map(|warning| warning.split_once(&format!(" in {OLD} stops")).unwrap().0),
     );
-    let kept = machine.root.text(OLD).unwrap();
-    assert_eq!(
-        Vec::from_iter(kept.lines().filter_map(setting)),
-        [("Nice", "3"), ("ReadWritePaths", "\"/old logs\"")]
-    );
+    let expected = [
+        "RequiresMountsFor=/mnt/a/flumen",
+        "RequiresMountsFor=/mnt/b",
+        "ReadWritePaths=/mnt/b/flumen",
+        "ReadWritePaths=/old logs",
+    ];
+    assert_eq!(warned, expected);
 
+    machine.put(OLD, "[Service]\nNice=3\nReadWritePaths=-/optional");
     node.folders.push("/old logs".into());
     assert!(machine.problems(&node).contains(&format!("{OWN} is stale")));
     assert!(install(&machine.root, &node).unwrap().warnings.is_empty());
@@ -279,6 +284,6 @@ proptest! {
         machine.put(OLD, &text);
         let node = needs(&["/a"], &[]);
         install(&machine.root, &node).unwrap();
-        prop_assert!(!machine.problems(&node).contains("when a drive or folder fails"));
+        prop_assert!(!machine.problems(&node).contains("is stale"));
     }
 }

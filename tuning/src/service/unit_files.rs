@@ -107,7 +107,7 @@ pub fn configuration_of_unit(root: &Root) -> Option<PathBuf> {
 }
 
 /// The lines of a file, with each continuation joined to its start.
-pub(super) fn logical_lines(text: &str) -> Vec<String> {
+fn logical_lines(text: &str) -> Vec<String> {
     let mut lines = vec![String::new()];
     for line in text.lines() {
         let current = lines.last_mut().expect("the list is never empty");

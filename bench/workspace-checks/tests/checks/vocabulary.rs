@@ -25,11 +25,9 @@ const RETIRED: [(&str, &str); 14] = [
 const EXEMPT: [&str; 2] = [file!(), "docs/development/CONTRIBUTING.md"];
 
 /// The retired words in a line, including plurals and the parts of identifiers.
-///
-/// A module path after `flumen_cores::` is exempt, because those paths are released as log targets.
 fn retired_in(line: &str) -> Vec<(&'static str, &'static str)> {
     let mut spaced = String::new();
-    for char in line.split("flumen_cores::").next().unwrap_or_default().chars() {
+    for char in line.chars() {
         if char.is_uppercase() && spaced.ends_with(char::is_lowercase) {
             spaced.push(' ');
         }

@@ -8,7 +8,6 @@ pub mod escape;
 pub mod groups;
 pub mod health;
 pub mod jobs;
-pub mod json_keys;
 pub mod mirrors;
 pub mod monitor;
 pub mod node_client;

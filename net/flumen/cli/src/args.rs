@@ -135,7 +135,7 @@ pub enum Command {
     /// Consume records and print one line for each.
     Consume(ConsumeArgs),
     /// List, describe, reset and delete consumer groups and named subscriptions.
-    #[command(subcommand, visible_alias = "subscription", aliases = ["groups", "subscriptions"])]
+    #[command(subcommand, alias = "groups")]
     Group(GroupCommand),
     /// List, describe and abort transactions.
     #[command(subcommand, alias = "transactions")]

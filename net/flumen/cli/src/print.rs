@@ -4,7 +4,7 @@
 pub mod progress;
 pub mod table;
 
-pub use flumen_admin::{escape, json_keys, note};
+pub use flumen_admin::{escape, note};
 pub use flumen_config::display as units;
 pub use flumen_model::node::shell::shell_word;
 
@@ -63,12 +63,6 @@ pub fn record_output(result: io::Result<()>) {
 /// The first failure of [`out`]. It does not stop the subcommand, which may be in the middle of a change.
 pub fn output_error() -> Option<&'static io::Error> {
     OUTPUT_ERROR.get()
-}
-
-/// Picks the wording of a header, cell or result line: the documented one on a terminal, and otherwise the
-/// one of release 0.1.0, which scripts match on.
-pub fn label<T>(terminal: T, piped: T) -> T {
-    if io::stdout().is_terminal() { terminal } else { piped }
 }
 
 /// Prints an error message.

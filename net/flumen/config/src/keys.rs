@@ -21,8 +21,8 @@ use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
 /// Topic settings that are left out of `[topic]` because a node-level key already sets their default.
 const NODE_LEVEL_TOPIC_SETTINGS: [&str; 2] = ["segment.bytes", "max.message.bytes"];
 
-/// Keys that release 0.1.0 knew under another name: the documented name, and the released one, which keeps
-/// working.
+/// The name of a key, and its former name. That one is never printed, and is accepted because `flumen config`
+/// wrote it into files up to release 0.1.4.
 const RENAMED: [(&str, &str); 9] = [
     ("io_backend", "host"),
     ("initial_cluster", "form"),
@@ -59,14 +59,10 @@ impl Key {
         self.path_of(self.name)
     }
 
-    /// The name that release 0.1.0 had for this key, if it differs.
-    pub(crate) fn former_name(&self) -> Option<&'static str> {
-        RENAMED.iter().find(|(name, _)| *name == self.name).map(|(_, former)| *former)
-    }
-
-    /// The dotted key as release 0.1.0 had it.
-    pub(crate) fn released_path(&self) -> String {
-        self.path_of(self.former_name().unwrap_or(self.name))
+    /// Whether `path` is the dotted key, under its name or its former one.
+    pub(crate) fn is_named(&self, path: &str) -> bool {
+        self.path() == path
+            || RENAMED.iter().any(|(name, former)| *name == self.name && self.path_of(former) == path)
     }
 
     fn path_of(&self, name: &str) -> String {

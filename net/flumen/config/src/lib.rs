@@ -14,7 +14,7 @@ mod kafka_names;
 mod keys;
 mod listener_security;
 mod live;
-pub mod log_targets;
+mod log_targets;
 #[cfg(test)]
 mod reference;
 pub mod schema_registry;
@@ -35,7 +35,7 @@ pub use keys::to_plain_number;
 pub use live::{documented_key, with_unit};
 pub use security::OAuthSettings;
 pub use service::SERVICE_CONFIG;
-pub use show::{KeyNames, differences, effective_json, effective_text, sample};
+pub use show::{differences, effective_json, effective_text, sample};
 
 use flumen_access::{KerberosPolicy, LoginPolicy, SecurityProtocol};
 use flumen_model::node::limits::{
@@ -379,7 +379,7 @@ impl LoadedConfig {
 
     fn set(&mut self, keys: &[Key], path: &str, text: &str, location: &str, source: Source) -> Result<()> {
         let invalid = |message: String| Error::new(Code::InvalidSetting, format!("{location}: {message}"));
-        let Some(key) = keys.iter().find(|key| key.path() == path || key.released_path() == path) else {
+        let Some(key) = keys.iter().find(|key| key.is_named(path)) else {
             let shown: String = path.chars().take(64).collect();
             let hint = hint_for(keys, path);
             return Err(invalid(format!("unknown key {shown:?}; {hint}")));

@@ -39,7 +39,7 @@ impl Config {
 pub fn documented_key(name: &str) -> String {
     keys()
         .iter()
-        .find(|key| key.name == name || key.released_path() == name)
+        .find(|key| key.name == name || key.is_named(name))
         .map_or_else(|| name.to_owned(), Key::path)
 }
 

@@ -68,7 +68,6 @@ fn section(title: &str, introduction: &str, rows: impl Iterator<Item = String>) 
 
 fn node_rows(table: &str) -> impl Iterator<Item = String> {
     keys().into_iter().filter(move |key| key.table == table).map(|key| {
-        let former = key.former_name().map(|name| format!(" Also accepted as `{name}`.")).unwrap_or_default();
         let live = key.live().map_or_else(String::new, |live| {
             let reload = if live.can_delete { ", but not by SIGHUP" } else { "" };
             let kafka = if live.kafka_name == live.key {
@@ -78,11 +77,7 @@ fn node_rows(table: &str) -> impl Iterator<Item = String> {
             };
             format!(" **Live**{reload}{kafka}.")
         });
-        row(
-            key.name,
-            &key.literal(&Config::default()),
-            &format!("{} Type: {}.{former}{live}", key.meaning, key.kind),
-        )
+        row(key.name, &key.literal(&Config::default()), &format!("{} Type: {}.{live}", key.meaning, key.kind))
     })
 }
 

@@ -9,27 +9,14 @@ use std::fmt::Write as _;
 /// Maximum line length of the sample file.
 const COLUMNS: usize = 100;
 
-/// Which name is printed for a key that has two.
-#[derive(Clone, Copy)]
-pub enum KeyNames {
-    /// For a terminal.
-    Documented,
-    /// For a pipe: scripts match on the names of release 0.1.0.
-    Released,
-}
-
 /// The output of `flumen config`: a TOML file with every key, and a comment with each value's source and
 /// description.
-pub fn effective_text(loaded: &LoadedConfig, names: KeyNames) -> String {
+pub fn effective_text(loaded: &LoadedConfig) -> String {
     let keys = keys();
     let rows: Vec<(String, String, &Key)> = keys
         .iter()
         .map(|key| {
-            let name = match names {
-                KeyNames::Documented => key.name,
-                KeyNames::Released => key.former_name().unwrap_or(key.name),
-            };
-            let value = format!("{name} = {}", key.literal(&loaded.config));
+            let value = format!("{} = {}", key.name, key.literal(&loaded.config));
             (value, source_name(&loaded.source(&key.path())), key)
         })
         .collect();
@@ -65,9 +52,6 @@ pub fn differences(before: &Config, now: &Config) -> String {
 /// One key of `flumen --json config`.
 #[derive(Serialize)]
 struct Row<'a> {
-    /// The released name.
-    key: String,
-    /// The documented name.
     name: String,
     value: serde_json::Value,
     source: &'a str,
@@ -90,7 +74,6 @@ pub fn effective_json(loaded: &LoadedConfig) -> String {
         .map(|key| {
             let source = loaded.source(&key.path());
             Row {
-                key: key.released_path(),
                 name: key.path(),
                 value: json(&key.literal(&loaded.config)),
                 source: match source {
@@ -150,8 +133,7 @@ pub fn sample() -> String {
         for line in wrapped(key.meaning, COLUMNS - 2) {
             let _ = writeln!(out, "# {line}");
         }
-        let former = key.former_name().map(|name| format!(" Also accepted as {name}.")).unwrap_or_default();
-        let _ = writeln!(out, "# Type: {}.{former}", key.kind);
+        let _ = writeln!(out, "# Type: {}.", key.kind);
         let _ = writeln!(out, "#{} = {}", key.name, key.literal(&defaults));
     }
     out

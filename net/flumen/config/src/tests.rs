@@ -22,7 +22,7 @@ fn flag(path: &str, text: &str) -> Override {
 
 /// The output of `flumen config` without sources and descriptions.
 fn values(loaded: &LoadedConfig) -> String {
-    let text = effective_text(loaded, KeyNames::Released);
+    let text = effective_text(loaded);
     let lines: Vec<&str> =
         text.lines().map(|line| line.split("  #").next().unwrap_or(line).trim_end()).collect();
     lines.join("\n")
@@ -30,7 +30,7 @@ fn values(loaded: &LoadedConfig) -> String {
 
 /// The non-default values with their sources.
 fn changed(loaded: &LoadedConfig) -> String {
-    let text = effective_text(loaded, KeyNames::Released);
+    let text = effective_text(loaded);
     let of_line = |line: &str| {
         let (value, rest) = line.split_once('#')?;
         let source = rest.trim().split("  ").next()?;
@@ -66,7 +66,7 @@ fn the_printed_configuration_parses_back_to_the_same_values() {
         batch_bytes_max = 3_000_000
     "#;
     let loaded = read(text).unwrap();
-    let again = read(&effective_text(&loaded, KeyNames::Released)).unwrap();
+    let again = read(&effective_text(&loaded)).unwrap();
     // Values that were defaults are now set explicitly, to the same values.
     assert_eq!(values(&loaded), values(&again));
     assert!(again.config.is_set("spin_us") && !loaded.config.is_set("spin_us"));
@@ -101,7 +101,7 @@ fn every_value_says_whether_it_is_default_file_or_flag() {
 fn json_has_one_row_per_key_with_its_source() {
     let loaded = LoadedConfig::from_text("flumen.toml", "spin_us = 0\n", &[flag("cores", "0-1")]).unwrap();
     let rows: serde_json::Value = serde_json::from_str(&effective_json(&loaded)).unwrap();
-    let row = |key: &str| rows.as_array().unwrap().iter().find(|row| row["key"] == key).unwrap().clone();
+    let row = |key: &str| rows.as_array().unwrap().iter().find(|row| row["name"] == key).unwrap().clone();
     assert_eq!(rows.as_array().unwrap().len(), keys().len());
     assert_eq!(row("spin_us")["value"], 0);
     assert_eq!(row("spin_us")["default"], 50);
@@ -239,7 +239,7 @@ fn a_value_can_keep_quotes_from_a_shell_or_unit_file() {
             "{text}"
         );
     }
-    assert_eq!(delay(read("[limits]\ngroup_first_delay_ms = '\"0s\"'")), Ok(0));
+    assert_eq!(delay(read("[limits]\ngroup_initial_rebalance_delay_ms = '\"0s\"'")), Ok(0));
     for text in
         ["\"127.0.0.1:1\",\"127.0.0.1:2\"", "[\"127.0.0.1:1\", '127.0.0.1:2']", "127.0.0.1:1,127.0.0.1:2"]
     {
@@ -393,17 +393,17 @@ fn invalid_cluster_settings_are_refused_with_the_remedy() {
     let named = "peer = \"127.0.0.1:9300\"\nform = \"1=a:9300,2=b:9300,3=c:9300\"";
     for (text, expected) in [
         ("join = \"a:9301\"".to_owned(), "--peer"),
-        ("form = \"1=a:1,2=b:1,3=c:1\"".to_owned(), "--peer"),
+        ("initial_cluster = \"1=a:1,2=b:1,3=c:1\"".to_owned(), "--peer"),
         (named.to_owned(), "--node 1"),
         (format!("{named}\nnode = 4"), "--node 1"),
         (named.replace("127.0.0.1", "0.0.0.0") + "\nnode = 1", "--peer-secret-file"),
         (of_three("native = \"0.0.0.0:9644\"\ninsecure = true"), "native_advertised"),
         (of_three("broker_per_core = true"), "broker_per_core"),
-        ("form = \"1=a:1,2=b:1\"".to_owned(), "of three nodes"),
-        ("form = \"1=a:1,2=b:1,4=c:1\"".to_owned(), "of three nodes"),
-        ("form = \"1=a:1,2=b:1,3=a:1\"".to_owned(), "distinct ids and addresses"),
-        ("form = \"a:1,b:1,c:1\"".to_owned(), "1=node1:9300"),
-        ("form = \"1=a,2=b,3=c\"".to_owned(), "1=node1:9300"),
+        ("initial_cluster = \"1=a:1,2=b:1\"".to_owned(), "of three nodes"),
+        ("initial_cluster = \"1=a:1,2=b:1,4=c:1\"".to_owned(), "of three nodes"),
+        ("initial_cluster = \"1=a:1,2=b:1,3=a:1\"".to_owned(), "distinct ids and addresses"),
+        ("initial_cluster = \"a:1,b:1,c:1\"".to_owned(), "1=node1:9300"),
+        ("initial_cluster = \"1=a,2=b,3=c\"".to_owned(), "1=node1:9300"),
     ] {
         let message = refused(&text);
         assert!(message.contains(expected), "{text}\n{message}");
@@ -411,7 +411,7 @@ fn invalid_cluster_settings_are_refused_with_the_remedy() {
 }
 
 #[test]
-fn a_renamed_key_works_under_both_names_and_a_file_may_use_only_one() {
+fn a_former_name_is_read_but_never_printed_and_a_file_may_use_only_one_name() {
     let members = "\"1=127.0.0.1:1,2=b:1,3=c:1\"";
     for (name, former, value) in [
         ("io_backend", "host", "\"plain\""),
@@ -434,12 +434,11 @@ fn a_renamed_key_works_under_both_names_and_a_file_may_use_only_one() {
         let message = refused(&format!("{}{former} = {value}", file(name)));
         assert!(message.contains("line 3") && message.ends_with(&format!("keep only {name}")), "{message}");
 
-        let prints = |names, key: &str| {
-            let start = format!("{} = ", key.trim_start_matches("limits."));
-            effective_text(&loaded, names).lines().any(|line| line.starts_with(&start))
-        };
-        assert!(prints(KeyNames::Documented, name) && prints(KeyNames::Released, former), "{name}");
-        let rows: Vec<serde_json::Value> = serde_json::from_str(&effective_json(&loaded)).unwrap();
-        assert!(rows.iter().any(|row| row["key"] == former && row["name"] == name), "{name}");
+        let printed = [effective_text(&loaded), effective_json(&loaded), sample()].concat();
+        let short = former.trim_start_matches("limits.");
+        assert!(printed.contains(&format!("\"{name}\"")), "{name}");
+        for text in [format!("\n{short} = "), format!("#{short} = "), format!("\"{former}\"")] {
+            assert!(!printed.contains(&text), "{text}");
+        }
     }
 }

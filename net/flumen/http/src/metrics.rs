@@ -31,14 +31,6 @@ pub(super) use process::{Process, Usage};
 pub(super) use prometheus_text::CONTENT_TYPE;
 pub(super) use security::SecurityReport;
 
-/// Families that release 0.1.0 exported under another name: the documented name, the former one, and the
-/// former one's help text.
-const RENAMED: [(&str, &str, &str); 3] = [
-    ("partitions_corrupt", "partitions_damaged", "Former name of flumen_partitions_corrupt"),
-    ("segment_flush", "spread", "Former name of flumen_segment_flush_bytes_total"),
-    ("journal_bypass", "written_once", "Former name of flumen_journal_bypass_bytes_total"),
-];
-
 type Labels = Vec<(&'static str, String)>;
 
 /// One sample, or the samples of one histogram.
@@ -146,22 +138,12 @@ pub(super) fn text(
     families.extend(cluster::families(cores));
     families.extend(cluster::agreement(cores));
     families.extend(security.into_iter().flat_map(security::families));
-    families.extend(former_names(&families));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Families(process::families(usage))));
     registry.sub_registry_with_prefix("flumen").register_collector(Box::new(Families(families)));
     let mut text = String::new();
     prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
     text
-}
-
-/// Copies of the renamed families under their former names.
-fn former_names(families: &[Family]) -> Vec<Family> {
-    let copy = |(name, former, help)| {
-        let family = families.iter().find(|family| family.name == name).expect("a renamed family exists");
-        Family { name: former, unit: family.unit.clone(), help, rows: family.rows.clone() }
-    };
-    RENAMED.map(copy).into()
 }
 
 fn of_node(Build { version, commit }: Build, cores: &[CoreReport]) -> Vec<Family> {

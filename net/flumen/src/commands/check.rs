@@ -5,7 +5,7 @@ use crate::{logging, machine, owner};
 use flumen_cli::args::node::{CheckArgs, FinalizeArgs, RepairArgs};
 use flumen_cli::exit::Exit;
 use flumen_cli::print::table::{Align, Table};
-use flumen_cli::print::{OutputFormat, json_keys, label, note, units};
+use flumen_cli::print::{OutputFormat, note, units};
 use flumen_config::{Config, sizing};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
@@ -19,7 +19,6 @@ use std::path::{Path, PathBuf};
 #[derive(Serialize)]
 struct CheckResult {
     directory: PathBuf,
-    #[serde(flatten, serialize_with = "json_keys::ok")]
     ok: bool,
     shards: u16,
     topics: usize,
@@ -27,7 +26,6 @@ struct CheckResult {
     journal_frames: u64,
     torn_writes: usize,
     partitions: Vec<PartitionResult>,
-    #[serde(flatten, serialize_with = "json_keys::corruptions")]
     corruptions: Vec<CorruptionResult>,
     backup: Option<BackupInfo>,
 }
@@ -35,7 +33,6 @@ struct CheckResult {
 #[derive(Serialize)]
 struct BackupInfo {
     /// `None` if the backup is unfinished.
-    #[serde(flatten, serialize_with = "json_keys::snapshot_time_ms")]
     snapshot_time_ms: Option<i64>,
     partitions_missing: usize,
 }
@@ -61,18 +58,14 @@ impl BackupInfo {
 struct PartitionResult {
     topic: String,
     partition: u32,
-    #[serde(flatten, serialize_with = "json_keys::raft_group")]
     raft_group: u64,
     shard: u16,
     log_start: u64,
     end: u64,
     bytes: u64,
-    #[serde(flatten, serialize_with = "json_keys::corrupt_from")]
     corrupt_from: Option<u64>,
-    #[serde(flatten, serialize_with = "json_keys::corrupt_to")]
     corrupt_to: Option<u64>,
     /// The number of corrupt regions in its segments.
-    #[serde(flatten, serialize_with = "json_keys::corrupt_regions")]
     corrupt_regions: usize,
     /// The offsets that a repair would discard from its segments.
     lost: Vec<Range>,
@@ -102,7 +95,6 @@ impl Range {
 struct CorruptionResult {
     file: PathBuf,
     position: u64,
-    #[serde(flatten, serialize_with = "json_keys::description")]
     description: String,
     /// The affected partition; `None` for the journal, which all partitions of a shard share.
     topic: Option<String>,
@@ -175,7 +167,7 @@ impl CheckResult {
             let _ = writeln!(text, "\n{}", backup.text());
         }
         let _ = match self.ok {
-            true => writeln!(text, "\n{}", label("ok: all checksums match", "whole: every checksum holds")),
+            true => writeln!(text, "\nok: all checksums match"),
             false
                 if self.corruptions.is_empty()
                     && self.partitions.iter().all(|one| one.corrupt_from.is_none()) =>
@@ -186,7 +178,7 @@ impl CheckResult {
                 text,
                 "\n\
                  {}: restore from another copy (docs/recovery.md); `flumen repair --help` is the last resort",
-                label("CORRUPT", "DAMAGED")
+                "CORRUPT"
             ),
         };
         text
@@ -218,20 +210,19 @@ impl CheckResult {
 impl PartitionResult {
     /// The cell in the STATE column.
     fn state(&self) -> String {
-        let corrupt = label("corrupt", "damaged");
         match (self.corrupt_from, self.corrupt_to) {
-            (Some(from), Some(to)) if to > from => format!("{corrupt}: offsets {from} to {}", to - 1),
+            (Some(from), Some(to)) if to > from => format!("corrupt: offsets {from} to {}", to - 1),
             (Some(_), _) if !self.lost.is_empty() => {
                 let first: Vec<String> = self.lost.iter().take(2).map(Range::text).collect();
                 let more = if self.lost.len() > 2 { " and more" } else { "" };
-                format!("{corrupt}: {}{more}", first.join(", "))
+                format!("corrupt: {}{more}", first.join(", "))
             }
-            (Some(from), _) => format!("{corrupt} from offset {from}"),
+            (Some(from), _) => format!("corrupt from offset {from}"),
             _ if self.corrupt_regions > 0 => {
-                let regions = units::counted(self.corrupt_regions as u64, label("region", "place"));
-                format!("{corrupt}: {regions} in its segments")
+                let regions = units::counted(self.corrupt_regions as u64, "region");
+                format!("corrupt: {regions} in its segments")
             }
-            _ => label("ok", "whole").to_owned(),
+            _ => "ok".to_owned(),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::readers::ReadResult;
 use flumen_bench::measure::Histogram;
-use flumen_cli::print::{json_keys, label, shell_word, units};
+use flumen_cli::print::{shell_word, units};
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,6 @@ use std::time::Duration;
 #[derive(Serialize)]
 pub(crate) struct Report {
     /// Whether every consumer received every line exactly once.
-    #[serde(flatten, serialize_with = "json_keys::ok")]
     pub(crate) ok: bool,
     /// Whether the build is optimized. Otherwise the speeds are not those of the product.
     pub(crate) optimized: bool,
@@ -42,10 +41,8 @@ pub(crate) struct Report {
     /// The latency from send to durable acknowledgement, with one line in flight.
     pub(crate) ack: Latency,
     /// The same latency for the baseline server on this machine.
-    #[serde(flatten, serialize_with = "json_keys::baseline")]
     pub(crate) baseline: Option<Latency>,
     /// How many times the journal wrapped around; the minimum over all shards.
-    #[serde(flatten, serialize_with = "json_keys::journal_wraps")]
     pub(crate) journal_wraps: u64,
     /// The journal size per shard.
     pub(crate) journal_bytes: u64,
@@ -78,7 +75,6 @@ pub(crate) struct Subscriber {
     late: bool,
     #[serde(flatten)]
     rate: Rate,
-    #[serde(flatten, serialize_with = "json_keys::error")]
     error: Option<String>,
 }
 
@@ -179,15 +175,15 @@ impl Report {
         match &self.baseline {
             Some(baseline) => {
                 row(
-                    label("baseline", "floor"),
+                    "baseline",
                     &format!(
                         "{}   a minimal server on this machine: read 256 bytes, write durably, respond",
                         baseline.text()
                     ),
                 );
-                row(label("ratio", "ack / floor"), &self.ack.ratio_to(baseline));
+                row("ratio", &self.ack.ratio_to(baseline));
             }
-            None => row(label("baseline", "floor"), "could not be measured on this disk"),
+            None => row("baseline", "could not be measured on this disk"),
         }
         let journal = format!(
             "{} in each of {}",

@@ -2,7 +2,6 @@
 //! is cached. Nodes of earlier releases contribute the keys that they report.
 
 use crate::credentials::is_denied;
-use crate::json_keys;
 use crate::node_client::settings;
 use crate::status::parse;
 use flumen_client::Settings;
@@ -38,7 +37,6 @@ pub struct Cluster {
     #[serde(skip)]
     pub(crate) without_leader: Vec<String>,
     /// By node: the partitions that would lose their majority if it failed now.
-    #[serde(flatten, serialize_with = "json_keys::unavailable_if_node_fails")]
     pub unavailable_if_node_fails: BTreeMap<String, u64>,
     /// By rack: how many `partitions` would stop with it, and whether the `metadata` would.
     pub unavailable_if_rack_fails: serde_json::Map<String, Value>,
@@ -50,10 +48,8 @@ pub struct Cluster {
     #[serde(skip)]
     pub topics_with_one_replica_count: u64,
     /// By node: the partitions whose acknowledged records are only known to be on its disk.
-    #[serde(flatten, serialize_with = "json_keys::at_risk_if_disk_fails")]
     pub at_risk_if_disk_fails: BTreeMap<String, u64>,
     /// Partitions that are being reassigned.
-    #[serde(flatten, serialize_with = "json_keys::reassigning")]
     pub reassigning: u64,
     /// Features of this release that the cluster has not enabled.
     pub unfinalized: Vec<String>,
@@ -69,7 +65,6 @@ pub struct Cluster {
 #[derive(Serialize, Default)]
 pub struct Node {
     pub node: u64,
-    #[serde(flatten, serialize_with = "json_keys::offline")]
     pub offline: bool,
     /// Active, draining, leaving or lost.
     pub state: String,

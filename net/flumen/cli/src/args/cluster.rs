@@ -60,7 +60,6 @@ Examples:
   flumen cluster reassign orders/3 --to 4,2,3
   flumen cluster reassign orders/3 --to 4:1,2,3
   flumen cluster reassign orders/3 --cancel")]
-    #[command(alias = "move")]
     Reassign(ReassignArgs),
     /// Enable all features of this release. Irreversible: no node can be downgraded afterwards.
     Finalize,

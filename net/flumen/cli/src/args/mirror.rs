@@ -155,9 +155,6 @@ A promotion cannot be undone, and is safe to repeat.")]
         /// would be refused, or a group would miss records.
         #[arg(long, conflicts_with = "accept_loss")]
         dry_run: bool,
-        /// Has no effect: this dry run always fails on a problem.
-        #[arg(long, requires = "dry_run", hide = true)]
-        check: bool,
     },
     /// Delete a mirror. Its topics, records and committed offsets stay.
     Delete {

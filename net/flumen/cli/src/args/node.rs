@@ -36,10 +36,6 @@ pub struct ConfigArgs {
     /// The initial cluster members, such as 1=node1:9300,2=node2:9300,3=node3:9300 [key: initial_cluster].
     #[arg(long, value_name = "N=ADDR,...")]
     pub initial_cluster: Option<String>,
-    /// The former name of --initial-cluster.
-    // A separate argument, not an alias, so that `flumen config` names the flag that was given.
-    #[arg(long, hide = true, conflicts_with = "initial_cluster")]
-    pub form: Option<String>,
     /// Join a running cluster: the comma-separated --peer addresses of one or more of its nodes [key: join].
     #[arg(long, value_name = "ADDR")]
     pub join: Option<String>,
@@ -71,9 +67,6 @@ pub struct ConfigArgs {
     /// The I/O backend for disk and network: auto, ring, glommio or plain [key: io_backend].
     #[arg(long, value_name = "BACKEND")]
     pub io_backend: Option<String>,
-    /// The former name of --io-backend.
-    #[arg(long, hide = true, conflicts_with = "io_backend")]
-    pub host: Option<String>,
     /// How writes are made durable: auto, dsync or flush [key: durable_write].
     #[arg(long, value_name = "HOW")]
     pub durable_write: Option<String>,
@@ -120,7 +113,6 @@ impl ConfigArgs {
         add("console", self.console.as_deref());
         add("peer", self.peer.as_deref());
         add("initial_cluster", self.initial_cluster.as_deref());
-        add("form", self.form.as_deref());
         add("join", self.join.as_deref());
         add("rack", self.rack.as_deref());
         add("node", self.node.as_deref());
@@ -131,7 +123,6 @@ impl ConfigArgs {
         add("cores", self.cores.as_deref());
         add("shards", self.shards.as_deref());
         add("io_backend", self.io_backend.as_deref());
-        add("host", self.host.as_deref());
         add("durable_write", self.durable_write.as_deref());
         add("log_level", self.log_level.as_deref());
         add("log_format", self.log_format.as_deref());
@@ -185,7 +176,7 @@ pub struct QuickstartArgs {
     #[arg(long, visible_alias = "port", value_name = "ADDR", value_parser = address)]
     pub native: Option<SocketAddr>,
     /// Keep the node running afterwards, to try other subcommands.
-    #[arg(long, alias = "stay")]
+    #[arg(long)]
     pub keep_running: bool,
     /// Number of lines to produce [default: at least 200,000, and until the journal has wrapped around
     /// twice; 200,000 in an unoptimized build].

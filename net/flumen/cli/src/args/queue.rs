@@ -9,7 +9,6 @@ use flumen_model::{Offset, PartitionNumber};
 #[derive(Subcommand, Clone, Debug)]
 pub enum QueueCommand {
     /// Process records as a worker: acquire each one, print it or pass it to a command, and acknowledge it.
-    #[command(alias = "take")]
     Consume(WorkerArgs),
     /// Show each queue's ready, acquired, waiting and dead records, and the age of the oldest.
     Stats {
@@ -33,7 +32,6 @@ jobs out of order. Workers that are in their group keep their jobs.")]
         departed: bool,
     },
     /// Print a queue's dead-letter records, which are stored in the topic dlq.NAME.
-    #[command(alias = "dead")]
     DeadLetters {
         /// The queue.
         name: String,

@@ -14,7 +14,7 @@ Examples:
     /// Install that drop-in, and create the data directories for the service's user. Needs root.
     #[command(after_help = "\
 Mount the drives first, because the drop-in records their mount points. Run it again after you change `data`, `cores`,
-`tiering.folders` or a mount. It comments out the lines of other drop-ins that it replaces, and restarts nothing.
+`tiering.folders` or a mount. It changes no other drop-in, and restarts nothing.
 
 Examples:
   sudo flumen service install")]

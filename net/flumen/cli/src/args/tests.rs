@@ -270,38 +270,7 @@ fn flags_that_name_their_unit_accept_other_units() {
         parsed("flumen tune probe --data d --case-ms 1s --file-mib 1GiB"),
         parsed("flumen tune probe --data d --case-ms 1000 --file-mib 1024")
     );
-    assert!(parsed("flumen bench --journal-mib 1GB floor").contains("journal_mib: 954"));
-}
-
-#[test]
-fn released_subcommands_and_flags_parse_like_their_documented_names() {
-    for (documented, released) in [
-        ("group reset g --to end", "subscription reset g --to end"),
-        ("cluster reassign t/0 --to 1", "cluster move t/0 --to 1"),
-        ("queue consume jobs -n 1", "queue take jobs -n 1"),
-        ("queue dead-letters jobs", "queue dead jobs"),
-        ("quickstart --keep-running", "quickstart --stay"),
-    ] {
-        let [documented, released] = [documented, released].map(|line| parsed(&format!("flumen {line}")));
-        assert_eq!(format!("{documented:?}"), format!("{released:?}"));
-    }
-}
-
-#[test]
-fn released_flags_of_start_set_the_same_keys_as_their_documented_names() {
-    let config = |backend: &str, members: &str| {
-        let line =
-            format!("flumen start {backend} plain --peer 127.0.0.1:1 {members} 1=127.0.0.1:1,2=b:1,3=c:1");
-        let Command::Start(start) = parsed(&line).command else { panic!("not start") };
-        let config = flumen_config::LoadedConfig::read(None, &start.config.overrides()).unwrap().config;
-        (config.io_backend, config.initial_cluster.len())
-    };
-    let expected = (flumen_config::BackendChoice::Plain, 3);
-    assert_eq!(
-        (config("--io-backend", "--initial-cluster"), config("--host", "--form")),
-        (expected, expected)
-    );
-    assert!(refused("flumen start --io-backend ring --host plain").contains("cannot be used with"));
+    assert!(parsed("flumen bench --journal-mib 1GB baseline").contains("journal_mib: 954"));
 }
 
 #[test]

@@ -176,13 +176,9 @@ pub struct TrimTopic {
 /// `flumen group …`
 #[derive(Subcommand, Clone, Debug)]
 pub enum GroupCommand {
-    /// List consumer groups and subscriptions with their lag and members. Prints only the names when piped.
+    /// List consumer groups and subscriptions with their lag and members.
     #[command(alias = "ls")]
-    List {
-        /// Print the full table even when piped.
-        #[arg(short, long)]
-        long: bool,
-    },
+    List,
     /// Show a group's members, committed offsets and lag.
     Describe {
         /// The consumer group or subscription.

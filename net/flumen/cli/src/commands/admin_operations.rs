@@ -5,7 +5,7 @@
 use super::{cluster, maintenance, recover};
 use crate::args::cluster::{ClusterCommand, ReassignArgs, WaitArgs};
 use crate::exit::Exit;
-use crate::print::{self, OutputFormat, label, progress, units};
+use crate::print::{self, OutputFormat, progress, units};
 use flumen_admin::health::snapshot::view;
 use flumen_admin::node_client::{NodeClient, call_once, settings};
 use flumen_client::Servers;
@@ -70,11 +70,8 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, output: OutputFor
         obstacles: last.obstacles.iter().map(|(_, why)| why.clone()).collect(),
     };
     output.print(&result, |result| {
-        let head = if result.done {
-            done(&operation, &last)
-        } else {
-            format!("{}: {}", label("in progress", "under way"), left(&last))
-        };
+        let head =
+            if result.done { done(&operation, &last) } else { format!("in progress: {}", left(&last)) };
         [&[head], &result.obstacles[..]].concat().join("\n") + "\n"
     });
     Ok(Exit::Ok)
@@ -229,37 +226,31 @@ fn is_done(operation: &AdminOperation, progress: &ReassignmentProgress) -> bool 
 fn done(operation: &AdminOperation, progress: &ReassignmentProgress) -> String {
     match operation {
         AdminOperation::Drain(node) if progress.obstacles.iter().any(|(other, _)| other == node) => {
-            format!("node {node} {}", label("is drained as far as possible", "has given away what it can"))
+            format!("node {node} is drained as far as possible")
         }
         AdminOperation::Drain(node) => format!("node {node} is empty"),
         AdminOperation::Undrain(node) => {
-            format!("node {node} {}", label("is active again", "takes part again"))
+            format!("node {node} is active again")
         }
         AdminOperation::Remove(node, _) => format!("node {node} has left the cluster"),
-        AdminOperation::Move(..) => {
-            label("the reassignment has finished", "the partition is there").to_owned()
-        }
+        AdminOperation::Move(..) => "the reassignment has finished".to_owned(),
         AdminOperation::Finalize => "all features of this release are on".to_owned(),
         AdminOperation::Balance if !progress.obstacles.is_empty() => {
             "the cluster is balanced as far as possible".to_owned()
         }
         AdminOperation::Balance => "the cluster is balanced".to_owned(),
         AdminOperation::Look | AdminOperation::StopBalance | AdminOperation::Replicate(..) => {
-            label("no reassignment is running", "nothing moves any more").to_owned()
+            "no reassignment is running".to_owned()
         }
     }
 }
 
 fn left(progress: &ReassignmentProgress) -> String {
     match partitions_left(progress) {
-        0 => {
-            let count = units::counted(progress.leaders_astray.into(), label("leadership", "leader"));
-            format!("{count} to {}", label("transfer", "hand over"))
-        }
+        0 => format!("{} to transfer", units::counted(progress.leaders_astray.into(), "leadership")),
         left => format!(
-            "{} to {}, {} to copy",
+            "{} to reassign, {} to copy",
             units::counted(left, "partition"),
-            label("reassign", "move"),
             units::bytes(progress.bytes_left)
         ),
     }

@@ -4,7 +4,7 @@
 use crate::args::cluster::ClusterCheckArgs;
 use crate::exit::Exit;
 use crate::print::table::{Align, Table};
-use crate::print::{OutputFormat, label, units};
+use crate::print::{OutputFormat, units};
 use flumen_admin::health::snapshot::{self, Cluster, Node};
 use flumen_admin::health::{self, Check, Verdict};
 use flumen_admin::node_client::{NodeClient, connect};
@@ -100,17 +100,17 @@ fn table(cluster: &Cluster) -> Table {
         ("NATIVE", Align::Left),
         ("KAFKA", Align::Left),
         ("LEADS", Align::Right),
-        (label("LAGGING", "BEHIND"), Align::Right),
-        (label("MAX LAG", "ENTRIES"), Align::Right),
+        ("LAGGING", Align::Right),
+        ("MAX LAG", Align::Right),
         ("REPLICAS", Align::Right),
-        (label("VOTER", "VOTES"), Align::Left),
+        ("VOTER", Align::Left),
         ("RACK", Align::Left),
     ]);
     let liveness = |node: &Node| match (node.offline, node.leads) {
-        (true, _) => label("offline", "away"),
-        (false, None) => label("unreachable", "silent"),
+        (true, _) => "offline",
+        (false, None) => "unreachable",
         _ if Some(node.node) == cluster.controller => "controller",
-        _ => label("online", "there"),
+        _ => "online",
     };
     for node in &cluster.nodes {
         // Only leaders know the lag, so without them 0 would be a guess.

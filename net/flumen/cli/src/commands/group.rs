@@ -8,7 +8,7 @@ use super::rights::Rights;
 use super::topic::{is_compacted, is_queue};
 use crate::args::topic::{GroupCommand, ResetOffsets};
 use crate::print::table::{Align, Table};
-use crate::print::{self, OutputFormat, escape, json_keys, label, units};
+use crate::print::{self, OutputFormat, escape, units};
 use flumen_access::Resource;
 use flumen_admin::groups::{
     GroupSummary, assigned_topics, committed_offsets, committed_offsets_or_new, consumed_partitions,
@@ -27,12 +27,10 @@ use flumen_wire::{
 use members::Membership;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 #[derive(Serialize)]
 struct List {
-    #[serde(flatten, serialize_with = "json_keys::groups")]
     groups: Vec<String>,
     details: Vec<GroupSummary>,
 }
@@ -45,7 +43,6 @@ struct GroupDetails {
     lag_seconds: f64,
     /// Partitions that the lag leaves out.
     partitions_unavailable: usize,
-    #[serde(flatten, serialize_with = "json_keys::offsets")]
     offsets: Vec<PartitionLag>,
     members: Vec<String>,
     readers: u32,
@@ -78,7 +75,6 @@ struct PartitionLag {
 #[derive(Serialize)]
 struct ResetResult {
     name: String,
-    #[serde(flatten, serialize_with = "json_keys::offsets")]
     offsets: Vec<NewOffset>,
 }
 
@@ -98,32 +94,23 @@ struct GroupName {
 pub(crate) fn run(command: &GroupCommand, servers: &Servers, output: OutputFormat) -> Result<()> {
     let mut node_client = NodeClient::connect(servers)?;
     match command {
-        GroupCommand::List { long } => list(
-            &mut node_client,
-            *long || output == OutputFormat::Json || std::io::stdout().is_terminal(),
-            output,
-        ),
+        GroupCommand::List => list(&mut node_client, output),
         GroupCommand::Describe { name } => describe(&mut node_client, name, output),
         GroupCommand::Reset(args) => reset(&mut node_client, args, output),
         GroupCommand::Delete { name } => {
             check_no_readers(&mut node_client, name)?;
             node_client.call(&DeleteSubscriptionRequest { subscription: name.clone() })?;
             output.print(&GroupName { name: name.clone() }, |it| {
-                format!("deleted {} {}\n", label("group", "subscription"), escape::line(&it.name))
+                format!("deleted group {}\n", escape::line(&it.name))
             });
             Ok(())
         }
     }
 }
 
-fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Result<()> {
-    let mut list =
-        List { groups: node_client.call(&ListSubscriptionsRequest {})?.names, details: Vec::new() };
-    if !is_long {
-        output.print(&list, |list| list.groups.iter().map(|name| format!("{name}\n")).collect());
-        return Ok(());
-    }
-    list.details = summaries(node_client, &list.groups)?;
+fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
+    let groups = node_client.call(&ListSubscriptionsRequest {})?.names;
+    let list = List { details: summaries(node_client, &groups)?, groups };
     let mut table = Table::new(&[
         ("NAME", Align::Left),
         ("MEMBERS", Align::Right),
@@ -200,12 +187,7 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
             committed_offsets.get(&partition.group),
         )?);
     }
-    // Scripts parse the piped text, so it keeps its released form.
-    let membership = if output == OutputFormat::Json || std::io::stdout().is_terminal() {
-        Membership::fetch(node_client, name)?
-    } else {
-        Membership::default()
-    };
+    let membership = Membership::fetch(node_client, name)?;
     let details = GroupDetails {
         name: name.to_owned(),
         lag_records: lags.iter().map(|lag| lag.lag_records).sum(),
@@ -254,10 +236,10 @@ impl GroupDetails {
         let mut table = Table::new(&[
             ("TOPIC", Align::Left),
             ("PARTITION", Align::Right),
-            (label("OFFSET", "POSITION"), Align::Right),
+            ("OFFSET", Align::Right),
             ("END", Align::Right),
             ("LAG", Align::Right),
-            (label("LAG TIME", "BEHIND"), Align::Right),
+            ("LAG TIME", Align::Right),
             ("COMMITTED", Align::Left),
         ]);
         for lag in &self.offsets {
@@ -363,11 +345,8 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
 
 impl ResetResult {
     fn text(&self) -> String {
-        let mut table = Table::new(&[
-            ("TOPIC", Align::Left),
-            ("PARTITION", Align::Right),
-            (label("OFFSET", "POSITION"), Align::Right),
-        ]);
+        let mut table =
+            Table::new(&[("TOPIC", Align::Left), ("PARTITION", Align::Right), ("OFFSET", Align::Right)]);
         for to in &self.offsets {
             table.row([to.topic.clone(), to.partition.to_string(), to.offset.to_string()]);
         }

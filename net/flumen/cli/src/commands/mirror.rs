@@ -101,7 +101,7 @@ fn operation(command: MirrorCommand) -> Result<Operation> {
         MirrorCommand::Promote { name, topics, dry_run: true, .. } => {
             Operation::CheckPromotion { name, topics }
         }
-        MirrorCommand::Promote { name, topics, accept_loss, .. } => {
+        MirrorCommand::Promote { name, topics, accept_loss, dry_run: false } => {
             Operation::Promote { name, topics, accept_loss }
         }
         MirrorCommand::Delete { name, accept_loss } => Operation::Delete { name, accept_loss },

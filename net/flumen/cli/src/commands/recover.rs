@@ -2,7 +2,7 @@
 //! if the loss is accepted.
 
 use crate::print::table::{Align, Table};
-use crate::print::{self, OutputFormat, json_keys, label, units};
+use crate::print::{self, OutputFormat, units};
 use flumen_admin::node_client::{call_once, settings};
 use flumen_client::{Servers, Settings};
 use flumen_model::cluster::QuorumLoss;
@@ -21,11 +21,8 @@ struct Recovery {
 
 #[derive(Serialize)]
 struct Row {
-    #[serde(flatten, serialize_with = "json_keys::description")]
     description: String,
-    #[serde(flatten, serialize_with = "json_keys::surviving_node")]
     surviving_node: Option<u32>,
-    #[serde(flatten, serialize_with = "json_keys::possible_loss")]
     possible_loss: String,
     /// Whether records are known to be lost. Otherwise a replica survives with every record that it knows of,
     /// and may have missed none.
@@ -129,11 +126,8 @@ impl Recovery {
 }
 
 fn table_of(heading: &'static str, rows: &[&Row]) -> String {
-    let mut table = Table::new(&[
-        (label("PARTITION", "WHAT"), Align::Left),
-        (label("SURVIVOR", "KEPT BY"), Align::Right),
-        (heading, Align::Left),
-    ]);
+    let mut table =
+        Table::new(&[("PARTITION", Align::Left), ("SURVIVOR", Align::Right), (heading, Align::Left)]);
     for Row { description, surviving_node, possible_loss, .. } in rows {
         table.row([
             description.clone(),

@@ -1,10 +1,11 @@
 //! `flumen status`: a node's identity and the status of each of its shards.
 
 mod placement;
+mod shard_keys;
 
 use super::cluster::findings;
 use crate::print::table::{Align, Table};
-use crate::print::{OutputFormat, json_keys, label, units};
+use crate::print::{OutputFormat, units};
 use flumen_admin::health::{self, limits, snapshot, warnings};
 use flumen_admin::node_client::NodeClient;
 use flumen_admin::status::of_shards;
@@ -17,7 +18,6 @@ use serde_json::Value;
 struct Status {
     server: String,
     /// The id of the cluster, or of a standalone node.
-    #[serde(flatten, serialize_with = "json_keys::cluster_id")]
     cluster_id: String,
     /// `None` if the node's release does not report it.
     node_id: Option<u64>,
@@ -27,6 +27,7 @@ struct Status {
     problems: Vec<String>,
     warnings: Vec<String>,
     /// The status of each shard, in order.
+    #[serde(serialize_with = "shard_keys::serialize")]
     shards: Vec<Value>,
 }
 
@@ -35,7 +36,6 @@ pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
     let mut node_client = NodeClient::connect(servers)?;
     let topics = node_client.topics()?;
     let mut shards = of_shards(&mut node_client)?;
-    shards.iter_mut().for_each(json_keys::add_to_shard_status);
     if super::credentials::security().is_enabled() {
         let is_visible = |name: &str| topics.binary_search_by_key(&name, |topic| &topic.name).is_ok();
         shards.iter_mut().for_each(|shard| snapshot::hide_names(shard, &is_visible));
@@ -100,11 +100,11 @@ impl Status {
         let mut table = Table::new(&[
             ("SHARD", Align::Right),
             ("PARTITIONS", Align::Right),
-            (label("JOURNAL WRAPS", "JOURNAL TURNS"), Align::Right),
+            ("JOURNAL WRAPS", Align::Right),
             ("FREE FILES", Align::Right),
             ("WRITES", Align::Right),
             ("WRITTEN", Align::Right),
-            (label("FLUSHED", "SPREAD"), Align::Right),
+            ("FLUSHED", Align::Right),
             ("CACHED", Align::Right),
             ("DISK", Align::Left),
         ]);

@@ -95,11 +95,8 @@ pub(super) fn run(args: &TopArgs, servers: &Servers, output: OutputFormat) -> Re
 
 /// The topics and the clients share the lines that the nodes leave.
 fn screen(overview: &Overview, height: usize, name_width: usize) -> String {
-    let health = if overview.problems.is_empty() {
-        "healthy".to_owned()
-    } else {
-        overview.problems.join(print::label("\n", "; "))
-    };
+    let health =
+        if overview.problems.is_empty() { "healthy".to_owned() } else { overview.problems.join("\n") };
     let head = format!(
         "{}  {health}\n\n{}",
         units::time(UnixMillis(overview.time_ms / 1000 * 1000)),

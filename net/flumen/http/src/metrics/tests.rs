@@ -19,12 +19,6 @@ const DOCUMENT: &str = include_str!("../../../../../docs/reference/metrics.md");
 const ALERTS: &str = include_str!("../../../../../systemd/prometheus-alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../../systemd/grafana-dashboard.json");
 
-const FORMER_NAMES: [(&str, &str); 3] = [
-    ("flumen_partitions_damaged", "flumen_partitions_corrupt"),
-    ("flumen_spread_bytes_total", "flumen_segment_flush_bytes_total"),
-    ("flumen_written_once_bytes_total", "flumen_journal_bypass_bytes_total"),
-];
-
 fn shard(number: u16) -> ShardReport {
     let metrics = flumen_engine::metrics::ConnectionMetrics::default();
     metrics.native.received(100);
@@ -233,12 +227,7 @@ fn every_metric_is_documented_and_nothing_else_is() {
     let names_in = |row: &'static str| row.strip_prefix("| `")?.split('`').next();
     let documented: BTreeSet<&str> = DOCUMENT.lines().filter_map(names_in).filter(is_metric).collect();
     let exposition = example();
-    let is_former = |name: &&str| FORMER_NAMES.iter().any(|(former, _)| former == name);
-    let current = |all: BTreeSet<&str>| -> Vec<String> {
-        all.into_iter().filter(|name| !is_former(name)).map(str::to_owned).collect()
-    };
-    assert_eq!(current(documented), current(names(&exposition)));
-    assert!(FORMER_NAMES.iter().all(|(former, _)| DOCUMENT.contains(former)), "former names are mentioned");
+    assert_eq!(documented, names(&exposition));
 }
 
 #[test]
@@ -256,16 +245,6 @@ fn the_dashboard_and_alerts_use_only_existing_metrics() {
     assert_eq!(unknown, [""; 0]);
     let dashboard: serde_json::Value = serde_json::from_str(DASHBOARD).unwrap();
     assert!(dashboard["panels"].as_array().unwrap().len() > 5);
-}
-
-#[test]
-fn a_renamed_metric_has_the_same_samples_under_its_former_name() {
-    let exposition = example();
-    let samples = |name| Vec::from_iter(exposition.lines().filter_map(|line| line.strip_prefix(name)));
-    for (former, name) in FORMER_NAMES {
-        assert_eq!((samples(former).len(), samples(former)), (2, samples(name)), "{name}");
-        assert!(!ALERTS.contains(former) && !DASHBOARD.contains(former), "{former}");
-    }
 }
 
 #[test]

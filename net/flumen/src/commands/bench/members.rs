@@ -33,14 +33,17 @@ impl Members for Processes {
         command.arg("--set").arg(format!("limits.disk_reserve_bytes={}", Limits::small().disk_reserve_bytes));
         // The catch-up benchmark must be able to exceed the cache.
         command.arg("--set").arg(format!("cache_bytes={}", Limits::production().cache_bytes));
-        // The released flag names, because `bench cluster --previous` passes these arguments to an older
-        // binary.
-        command.args(self.backend.iter().flat_map(|backend| ["--host", backend]));
+        command.args(self.backend.iter().flat_map(|backend| ["--io-backend", backend]));
         let initial_cluster: Vec<String> =
             member.form.iter().map(|(number, at)| format!("{number}={at}")).collect();
         let join: Vec<String> = member.join.iter().map(ToString::to_string).collect();
         if !initial_cluster.is_empty() {
-            command.args(["--node", &member.number.to_string(), "--form", &initial_cluster.join(",")]);
+            command.args([
+                "--node",
+                &member.number.to_string(),
+                "--initial-cluster",
+                &initial_cluster.join(","),
+            ]);
         } else if !join.is_empty() {
             command.args(["--join", &join.join(",")]);
         }

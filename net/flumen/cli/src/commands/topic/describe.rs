@@ -1,14 +1,13 @@
-//! The result of `flumen topic describe`, which has one layout for terminals and one for pipes.
+//! The result of `flumen topic describe`.
 
-mod piped;
-mod terminal;
+mod layout;
 
 use super::List;
 use super::compaction_state::{self, Replica, State, is_compacted};
 use super::partition_state::{Health, record_count};
 use super::settings::{self, Setting};
 use crate::commands::rights::Rights;
-use crate::print::{self, OutputFormat, json_keys, label, units};
+use crate::print::{self, OutputFormat, units};
 use flumen_access::Resource;
 use flumen_admin::health::partitions::{PartitionView, PartitionViews};
 use flumen_admin::node_client::{self, NodeClient};
@@ -39,7 +38,6 @@ struct TopicDetails {
 #[derive(Serialize)]
 struct Partition {
     partition: u32,
-    #[serde(flatten, serialize_with = "json_keys::raft_group")]
     raft_group: u64,
     shard: u16,
     leader_epoch: u32,
@@ -47,11 +45,9 @@ struct Partition {
     high_watermark: u64,
     records: u64,
     bytes: u64,
-    #[serde(flatten)]
     health: Health,
     #[serde(flatten)]
     view: PartitionView,
-    #[serde(flatten, serialize_with = "json_keys::corrupt_from")]
     corrupt_from: Option<u64>,
     /// The first record whose timestamp is more than an hour ahead of this machine's clock.
     future_offset: Option<u64>,
@@ -65,7 +61,6 @@ struct Partition {
 struct Placement {
     leader: Option<u32>,
     replicas: Vec<(u32, u16)>,
-    #[serde(flatten, serialize_with = "json_keys::reassigning_from")]
     reassigning_from: Vec<(u32, u16)>,
 }
 
@@ -103,10 +98,8 @@ pub(super) fn run(node_client: &mut NodeClient, name: Option<&String>, output: O
         }
     }
     match &all.topics[..] {
-        [only] if Some(&only.name) == name => output.print(only, TopicDetails::text),
-        _ => {
-            output.print(&all, |all| all.topics.iter().map(TopicDetails::text).collect::<Vec<_>>().join("\n"))
-        }
+        [only] if Some(&only.name) == name => output.print(only, layout::text),
+        _ => output.print(&all, |all| all.topics.iter().map(layout::text).collect::<Vec<_>>().join("\n")),
     }
     Ok(())
 }
@@ -200,11 +193,6 @@ fn node_list<'a>(nodes: impl IntoIterator<Item = &'a u32>) -> String {
 }
 
 impl TopicDetails {
-    fn text(&self) -> String {
-        let layout = label::<fn(&TopicDetails) -> String>(terminal::text, piped::text);
-        layout(self)
-    }
-
     /// The tables of compaction and tiering, for a topic that has them.
     fn storage_text(&self) -> String {
         let compaction =

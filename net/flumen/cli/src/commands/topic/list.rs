@@ -1,6 +1,6 @@
 //! The table of `flumen topic list`.
 
-use super::partition_state::{Health, record_count, status_text};
+use super::partition_state::{Health, record_count};
 use super::{List, is_compacted};
 use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, units};
@@ -19,7 +19,6 @@ struct TopicSummary {
     partitions: usize,
     records: u64,
     bytes: u64,
-    #[serde(flatten)]
     health: Health,
     status: PartitionStatus,
     partitions_by_status: StatusCounts,
@@ -72,7 +71,7 @@ pub(super) fn run(node_client: &mut NodeClient, output: OutputFormat) -> Result<
                     record_count(topic.records, topic.bytes, topic.is_compacted),
                 ),
                 units::if_known(topic.partitions_unavailable == 0, units::bytes(topic.bytes)),
-                status_text(topic.status).to_owned(),
+                topic.status.name().to_owned(),
             ]);
         }
         table.to_string()

@@ -1,12 +1,12 @@
-//! The layout of `flumen topic describe` on a terminal.
+//! The text of `flumen topic describe`.
 
 use super::{Partition, TopicDetails, node_list};
-use crate::commands::topic::partition_state::status_text;
 use crate::commands::topic::settings::{Setting, readable};
 use crate::print::table::Align::{self, Left, Right};
 use crate::print::table::Table;
+use std::io::IsTerminal;
 
-const WIDTH: usize = 100;
+const TERMINAL_WIDTH: usize = 100;
 
 type Columns = &'static [(&'static str, Align)];
 const NUMBER: Columns = &[("PARTITION", Right)];
@@ -14,20 +14,22 @@ const PLACEMENT: Columns = &[("LEADER", Right), ("REPLICAS", Left), ("ISR", Left
 const SIZES: Columns = &[("LOG START", Right), ("END", Right), ("RECORDS", Right), ("BYTES", Right)];
 
 pub(super) fn text(topic: &TopicDetails) -> String {
+    // A line break would hide a phrase from `grep`.
+    let width = if std::io::stdout().is_terminal() { TERMINAL_WIDTH } else { usize::MAX };
     let sections = [
         format!("{}  {}\n\n", topic.name, topic.id),
-        partitions(topic),
+        partitions(topic, width),
         topic.partitions.iter().flat_map(remarks).collect(),
         topic.storage_text(),
         format!("\n{}", settings(&topic.settings)),
         "\n--json adds the meaning of each setting, and the shards of each partition.\n".to_owned(),
         topic.future_timestamps(),
     ];
-    sections.concat().lines().map(wrapped).collect()
+    sections.concat().lines().map(|line| wrapped(line, width)).collect()
 }
 
 /// One table, or two if long offsets or node ids make it too wide.
-fn partitions(topic: &TopicDetails) -> String {
+fn partitions(topic: &TopicDetails, width: usize) -> String {
     let mut whole = Table::new(&[NUMBER, PLACEMENT, SIZES].concat());
     let mut placement = Table::new(&[NUMBER, PLACEMENT].concat());
     let mut sizes = Table::new(&[NUMBER, SIZES].concat());
@@ -40,12 +42,12 @@ fn partitions(topic: &TopicDetails) -> String {
         sizes.row([number, start, end, records, bytes].map(String::clone));
     }
     let whole = whole.to_string();
-    if whole.lines().all(|line| line.len() <= WIDTH) { whole } else { format!("{placement}\n{sizes}") }
+    if whole.lines().all(|line| line.len() <= width) { whole } else { format!("{placement}\n{sizes}") }
 }
 
 fn placement_cells(partition: &Partition) -> [String; 4] {
     let isr = node_list(partition.view.isr.iter().flatten());
-    let state = status_text(partition.view.status).to_owned();
+    let state = partition.view.status.name().to_owned();
     let cells = match &partition.placement {
         Some(placement) => [node_list(&placement.leader), nodes_of(&placement.replicas), isr, state],
         // A standalone node reports no placement: it is the leader and the only replica.
@@ -89,9 +91,9 @@ fn settings(settings: &[Setting]) -> Table {
 }
 
 /// Breaks a long line, at spaces where it has any.
-fn wrapped(mut line: &str) -> String {
+fn wrapped(mut line: &str, width: usize) -> String {
     let mut text = String::new();
-    while let Some((limit, _)) = line.char_indices().nth(WIDTH) {
+    while let Some((limit, _)) = line.char_indices().nth(width) {
         let (first, rest) = line.split_at(line[..limit].rfind(' ').unwrap_or(limit));
         text += first.trim_end();
         text.push('\n');
