@@ -167,7 +167,7 @@ pub struct TopicActivity {
     pub partitions: usize,
     /// The partitions that are served here.
     pub available: usize,
-    /// The statuses of the topic's partitions here. Release 0.1.1 reports none.
+    /// The statuses of the topic's partitions here.
     pub statuses: StatusCounts,
     /// The size of the topic's partitions here.
     pub bytes: u64,

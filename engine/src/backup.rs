@@ -22,7 +22,7 @@ use flumen_model::node::limits::{BACKFILL_CHUNK_BYTES, BACKFILL_SEGMENT_BYTES, W
 use flumen_model::{
     Code, Error, NodeId, Offset, PartitionNumber, Pieces, RaftGroupId, Result, ShardId, TopicId,
 };
-use flumen_replication::{Conf, Entry, Index, ReplicaId, SnapshotPoint, Term, TermIds};
+use flumen_replication::{Conf, Entry, Index, ReplicaId, SnapshotPoint, Term};
 pub use holds::BackupHolds;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ pub trait BackupSource {
         range: (Offset, Offset),
     ) -> Result<CompactedChunk>;
     /// Several snapshots from one request, during which markers are held back unless `hold_ms` is 0.
-    /// Unavailable ones are empty. A node before release 0.1.2 returns [`Code::Unsupported`].
+    /// Unavailable ones are empty.
     async fn snapshots(&mut self, _raft_groups: &[RaftGroupId], _hold_ms: u64) -> Result<Vec<Bytes>> {
         Err(Error::new(Code::Unsupported, "this source returns snapshots one by one"))
     }
@@ -64,17 +64,6 @@ pub trait BackupSource {
         _partitions: Vec<(RaftGroupId, Offset)>,
     ) -> Result<Vec<Space>> {
         Err(Error::new(Code::Unsupported, "this source cannot hold records"))
-    }
-
-    /// Makes the transaction coordinator hold back markers for at most this time, and returns a token. It is
-    /// called only if there are transactions, and [`BackupSource::snapshots`] is unsupported.
-    async fn hold_markers(&mut self, _timeout_ms: u64) -> Result<u64> {
-        Err(Error::new(Code::Unsupported, "this source cannot copy transactions"))
-    }
-
-    /// Ends a hold, and returns whether it has lasted until now.
-    async fn release_markers(&mut self, _token: u64) -> Result<bool> {
-        Ok(false)
     }
 
     /// Whether to leave out the records that are only in the object store.
@@ -360,15 +349,6 @@ pub fn with_consumption_of(earlier: &RaftGroupState, later: RaftGroupState) -> R
     };
     let epochs = earlier.epochs.iter().filter(is_trimmed).chain(&later.epochs).copied().collect();
     Ok(RaftGroupState { log_start: earlier.log_start.min(later.log_start), epochs, machine, ..later })
-}
-
-/// A snapshot for a backup of release 0.1.3 or earlier.
-///
-/// # Errors
-/// The snapshot is invalid.
-pub fn without_term_ids(snapshot: Bytes, raft_group: RaftGroupId) -> Result<Bytes> {
-    Ok(RaftGroupState { term_ids: TermIds::default(), ..RaftGroupState::decode(snapshot, raft_group)? }
-        .encode())
 }
 
 /// Rejects a source that has lost records since they were copied: the backup may hold the only copy.

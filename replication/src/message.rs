@@ -25,7 +25,7 @@ pub(crate) const QUIESCE_CONTEXT: &[u8] = b"rests";
 pub(crate) const RECEIPT_CONTEXT: &[u8] = b"receipt";
 
 /// A hint in a heartbeat response: the sender's drive is slower than its peers. Hints use a field that Raft
-/// and earlier releases ignore there.
+/// ignores there.
 pub(crate) const HINT_SLOW: u64 = 1;
 /// A hint: consumers read from the sender, so it needs each new commit index at once.
 pub(crate) const HINT_READERS: u64 = 2;

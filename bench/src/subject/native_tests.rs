@@ -130,7 +130,7 @@ fn reply<R: Request>(correlation: u32, reply: &R::Reply) -> BytesMut {
 fn hello() -> HelloReply {
     HelloReply {
         version: 1,
-        features: 0,
+        features: flumen_wire::node::FEATURE_WORKERS,
         shard: ShardId(0),
         shards: 1,
         node: TopicId::from_random(2).0,

@@ -1,9 +1,6 @@
 //! The source of a node's [`RetentionPolicy`]. It collects the defaults and clocks of the other nodes,
 //! notices when the defaults in force are lowered, and encodes what must survive a restart
 //! (`engine/log/FORMAT.md`).
-//!
-//! None of this is in the replicated metadata: that would need a feature bit, and the protection would not
-//! work in the middle of an upgrade.
 
 use super::announcements::{Announcement, Announcements, Mismatch};
 use super::clocks::{Clocks, ClusterTime};
@@ -50,9 +47,6 @@ struct Stored {
 pub struct RetentionCoordinator {
     announcements: Announcements,
     clocks: Clocks,
-    /// Nodes whose release predates announcements. They count neither for the defaults nor for the majority
-    /// of clocks.
-    older_releases: BTreeSet<NodeId>,
     /// A majority has responded since the start, so the announcements are current.
     is_synced: bool,
     /// The defaults last in force; `None` in a new data directory.
@@ -66,7 +60,6 @@ impl RetentionCoordinator {
         RetentionCoordinator {
             announcements: Announcements::new(own),
             clocks: Clocks::default(),
-            older_releases: BTreeSet::new(),
             is_synced: false,
             in_force: None,
             holds: Vec::new(),
@@ -107,7 +100,6 @@ impl RetentionCoordinator {
 
     /// Handles another node's request.
     pub fn respond(&mut self, request: DefaultsRequest, time: UnixMillis) -> DefaultsResponse {
-        self.older_releases.remove(&request.announcement.node);
         self.announcements.merge_direct(request.announcement);
         let differs = self.announcements.digest() != request.digest;
         let announcements = self.announcements.iter().filter(|_| differs).cloned().collect();
@@ -116,18 +108,12 @@ impl RetentionCoordinator {
 
     /// Handles another node's response, received at `now`.
     pub fn on_response(&mut self, node: NodeId, response: DefaultsResponse, now: Mono) {
-        self.older_releases.remove(&node);
         self.clocks.record(node, response.time, now);
         response.announcements.into_iter().for_each(|announcement| self.announcements.merge(announcement));
         if self.in_force.is_none() {
             // This node must not delete what the others are holding.
             response.holds.into_iter().for_each(|hold| self.add_hold(hold));
         }
-    }
-
-    /// Notes that a node refused the request as unknown.
-    pub fn on_older_release(&mut self, node: NodeId) {
-        self.older_releases.insert(node);
     }
 
     /// Computes the policy after a round of requests. `members` are the nodes of the cluster, none for a
@@ -139,10 +125,9 @@ impl RetentionCoordinator {
         now: Mono,
         local: UnixMillis,
     ) -> RetentionPolicy {
-        let counted: BTreeSet<_> = members.difference(&self.older_releases).collect();
-        self.announcements.retain(|node| counted.contains(&node));
-        self.clocks.retain(|node| counted.contains(&node));
-        let time = self.clocks.cluster_time(counted.len(), now, local);
+        self.announcements.retain(|node| members.contains(&node));
+        self.clocks.retain(|node| members.contains(&node));
+        let time = self.clocks.cluster_time(members.len(), now, local);
         self.is_synced |= time != ClusterTime::Unknown;
         if !self.is_synced {
             return RetentionPolicy::default();

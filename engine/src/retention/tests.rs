@@ -21,7 +21,6 @@ struct Cluster {
     members: BTreeSet<NodeId>,
     running: BTreeMap<u32, RetentionCoordinator>,
     disks: BTreeMap<u32, Vec<u8>>,
-    older_releases: BTreeSet<u32>,
     clock_errors: BTreeMap<u32, i64>,
     elapsed_ms: u64,
 }
@@ -63,7 +62,6 @@ impl Cluster {
             let response = self.running.get_mut(&other).unwrap().respond(own.request(), time);
             own.on_response(NodeId(other), response, self.mono());
         }
-        self.older_releases.iter().for_each(|older| own.on_older_release(NodeId(*older)));
         let policy = own.update(&self.members, NEXT, self.mono(), self.wall(node));
         self.disks.insert(node, own.encode());
         self.running.insert(node, own);
@@ -120,15 +118,6 @@ fn a_node_with_a_new_disk_replaces_its_old_announcement() {
     cluster.round(3);
     cluster.running.remove(&3);
     assert_eq!(cluster.policy(1).defaults.ms, Some(9000));
-}
-
-#[test]
-fn older_releases_count_neither_for_defaults_nor_for_clocks() {
-    let mut cluster = Cluster::of(&[1000, -1, -1]);
-    cluster.running.retain(|node, _| *node == 1);
-    cluster.older_releases.extend([2, 3]);
-    assert_eq!(cluster.policy(1).defaults.ms, Some(1000));
-    assert_eq!(cluster.expiry_time(1), Some(cluster.true_time()));
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Liveness of remote shards. The heartbeats between two nodes stand in for all their quiesced partitions.
-//! Without them (a node of an earlier release, a stalled core), one Raft group between each pair of shards
+//! Without them, as when a core stalls, one Raft group between each pair of shards
 //! stays awake as the sentinel. Times are in ticks of the shard's clock.
 
 use flumen_io::Mono;

@@ -104,7 +104,7 @@ impl<B: IoBackend> QuiescenceRules<'_, B> {
         unchanged_for: u64,
         ticks: u64,
     ) -> Action {
-        // A follower of an earlier release never confirms, so a long enough announcement counts too. That
+        // A confirmation may be lost, so a long enough announcement counts too. That
         // does not apply with an absent member, whose campaigns would wake such a follower.
         let is_confirmed = driver.have_all_quiesced()
             || (unchanged_for >= PARK_AFTER_TICKS && driver.members().all_have_log());

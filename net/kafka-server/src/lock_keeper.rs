@@ -4,12 +4,12 @@
 //! its connection has broken. If their locks ended, their keys would continue elsewhere while the jobs still wait
 //! inside the worker. So the node extends the locks for as long as the worker shows that it is alive.
 
-use crate::held_jobs::{HeldJobs, Link};
+use crate::held_jobs::HeldJobs;
 use flumen_engine::groups::{HeartbeatOutage, ShareMemberStatus};
 use flumen_engine::shares::Contact;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
-use flumen_model::{Code, Result};
+use flumen_model::Result;
 use flumen_rpc::{ExtendLocks, Router};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -147,10 +147,6 @@ impl<B: IoBackend> LockKeeper<B> {
     ) -> Duration {
         match status {
             Some(Ok((status, outage))) => jobs.record_status(status, outage, self.backend.now()),
-            // A coordinator of an earlier release never responds, so a dead worker would keep its locks.
-            Some(Err(error)) if error.code == Code::Unsupported && jobs.link == Link::Broken => {
-                Duration::ZERO
-            }
             _ => WITHOUT_COORDINATOR,
         }
     }

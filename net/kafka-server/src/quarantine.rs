@@ -179,8 +179,8 @@ pub(crate) async fn withhold_during_exit<B: IoBackend>(server: &Server<B>, queue
     .await;
 }
 
-/// Sends a request for all partitions of the queue. A leader that fails or runs an earlier release is left out, so
-/// that it cannot stall the suspect job.
+/// Sends a request for all partitions of the queue. A leader that fails is left out, so that it
+/// cannot stall the suspect job.
 async fn send_to_leaders<B: IoBackend>(server: &Server<B>, request: QuarantineWorker) -> QuarantineStatus {
     let (backend, router) = (server.backend(), server.router());
     let leaders = router.partitions_by_leader(&server.shard().view(), &request.share);

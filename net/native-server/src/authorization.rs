@@ -106,7 +106,7 @@ impl<B: IoBackend> RequestContext<B> {
             }
             R::AdminOperation(_) => access.authorize(Alter, Cluster),
             R::Copy(_) | R::CopyCompacted(_) | R::CopySnapshots(_) => access.authorize_super_user(),
-            R::HoldRecords(_) | R::HoldMarkers(_) | R::ReleaseMarkers(_) => access.authorize_super_user(),
+            R::HoldRecords(_) => access.authorize_super_user(),
             R::Mirror(request) => self.authorize_mirror(&request.json),
             R::Tiering(request) => crate::handlers::tiering::authorize(self, &request.json),
             R::Recover(_) => access.authorize_super_user(),

@@ -176,7 +176,7 @@ impl<B: IoBackend> Connection<B> {
             other if (FrameKind::ListUsers..=FrameKind::SecurityStatus).contains(&other.kind()) => {
                 Box::pin(security_admin::handle_security_admin(&self.context, correlation, other)).await
             }
-            other if (FrameKind::InitTransactions..=FrameKind::ReleaseMarkers).contains(&other.kind()) => {
+            other if (FrameKind::InitTransactions..=FrameKind::AbortTransaction).contains(&other.kind()) => {
                 Box::pin(transactions::handle_transaction(&self.context, correlation, other)).await
             }
             AnyRequest::ReleaseJobs(jobs) => Box::pin(jobs::release(&self.context, correlation, jobs)).await,

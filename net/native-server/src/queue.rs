@@ -284,7 +284,7 @@ pub(crate) async fn describe_queues<B: IoBackend>(
     Ok(DescribeQueuesReply { queues: count_jobs(context, &request.groups, false).await?.queues })
 }
 
-/// Without `counts_held`, it sends only requests that earlier releases know.
+/// Returns the status of queue partitions, and with `counts_held` also counts the blocked and scheduled jobs.
 pub(crate) async fn count_jobs<B: IoBackend>(
     context: &RequestContext<B>,
     partitions: &[RaftGroupId],

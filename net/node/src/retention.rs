@@ -13,7 +13,7 @@ use flumen_engine::retention::{Announcement, ClusterTime, Mismatch, RetentionCoo
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
-use flumen_model::{Code, NodeId, UnixMillis};
+use flumen_model::{NodeId, UnixMillis};
 use flumen_rpc::{CONTROLLER, Router};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -170,14 +170,8 @@ impl<B: IoBackend> RetentionTask<B> {
         };
         let pending: Vec<_> = members.iter().filter(|node| **node != self.shard.node()).map(send).collect();
         for (node, response) in pending {
-            match response.await {
-                Some((Ok(response), at)) => {
-                    self.with(|coordinator| coordinator.on_response(node, response, at))
-                }
-                Some((Err(error), _)) if error.code == Code::Unsupported => {
-                    self.with(|coordinator| coordinator.on_older_release(node));
-                }
-                _ => {}
+            if let Some((Ok(response), at)) = response.await {
+                self.with(|coordinator| coordinator.on_response(node, response, at));
             }
         }
     }

@@ -47,7 +47,7 @@ impl Lease {
     pub(super) fn record(&mut self, message: &Message, now_ticks: u64, arrived_at: u64) {
         let stamp = message.stamp();
         let (heard_at, bound_at) = if stamp.is_missing() {
-            // An earlier release makes no promise, so its leader can only assume one.
+            // Without a stamp the leader cannot tell what the follower has promised, so it assumes a promise.
             (arrived_at, Some(u64::MAX))
         } else {
             let Some(sent_at) = now_ticks.checked_sub(stamp.age(now_ticks)) else { return };

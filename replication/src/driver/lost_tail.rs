@@ -5,7 +5,7 @@
 use super::Driver;
 use raft::eraftpb::{Message, MessageType};
 
-/// The index in a rejection that reports such a loss. Earlier releases ignore it as stale.
+/// The index in a rejection that reports such a loss.
 const LOST_TAIL: u64 = 0;
 
 /// Returns whether the message concerned a lost tail, and must not reach Raft.

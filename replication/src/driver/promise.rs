@@ -118,7 +118,7 @@ impl Driver {
         waking >= REVOKE_AFTER_TICKS
     }
 
-    /// Sends a pre-vote request to the leader alone, which every release understands. A leader ignores it, but
+    /// Sends a pre-vote request to the leader alone. A leader ignores it, but
     /// ends its quiescence. A replica that no longer leads grants it, because it claims the newest possible log.
     fn wake_leader(&mut self) {
         self.quiesce = None;

@@ -9,7 +9,7 @@ use raft::eraftpb::MessageType;
 /// How the callers of a quiesced Raft group notice a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// By the messages of other Raft groups. Earlier releases announce only this kind.
+    /// By the messages of other Raft groups.
     Sentinel,
     /// By heartbeats between nodes. The leader's lease and the election timeout both count from the last one.
     NodeHeartbeats,
@@ -73,8 +73,7 @@ impl Driver {
         (has_leader && (term, end) == (self.term(), self.last_index())).then_some(basis)
     }
 
-    /// Whether all present followers of a quiesced leader have confirmed its last heartbeat. Earlier releases
-    /// never do.
+    /// Whether all present followers of a quiesced leader have confirmed its last heartbeat.
     pub fn have_all_quiesced(&self) -> bool {
         let confirmed = self.quiesce.map_or(0, |state| state.confirmed);
         for (id, position) in self.conf().members().zip(0..) {

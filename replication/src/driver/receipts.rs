@@ -30,7 +30,7 @@ impl Receipts {
 }
 
 impl Driver {
-    /// Sets whether this replica sends receipts. A leader of release 0.1.0 cannot decode them.
+    /// Sets whether this replica sends receipts.
     pub fn set_sends_receipts(&mut self, sends_receipts: bool) {
         self.sends_receipts = sends_receipts;
     }

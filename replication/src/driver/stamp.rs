@@ -6,13 +6,13 @@
 const REORDERED_TICKS_MAX: u32 = 1_000;
 
 /// The leader's clock in the upper 31 bits, and in the lowest whether it was quiesced. So within one tick, a
-/// quiesced stamp is the newer one. Earlier releases send 0.
+/// quiesced stamp is the newer one. A message without a stamp has 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stamp(pub(crate) u32);
 
 impl Stamp {
     pub(super) fn new(ticks: u64, is_quiesced: bool) -> Stamp {
-        // Once in 248 days, a stamp is taken for that of an earlier release.
+        // Once in 248 days, a stamp is 0, and counts as missing.
         Stamp(((ticks + 1) as u32) << 1 | u32::from(is_quiesced))
     }
 

@@ -11,8 +11,8 @@ use crate::security::Security;
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
 use flumen_wire::node::{
-    self, AuthenticateRequest, Compacted, FEATURE_COMPACTED, FEATURE_SECURITY, FEATURE_SKIP,
-    FEATURE_TRANSACTIONS, Skip,
+    self, AuthenticateRequest, Compacted, FEATURE_COMPACTED, FEATURE_SECURITY, FEATURE_SKIP, FEATURE_WORKERS,
+    Skip,
 };
 use flumen_wire::{
     Acks, Body, FrameHeader, FrameKind, HelloReply, HelloRequest, Leader, LeaderUpdates, ProduceReply,
@@ -21,6 +21,9 @@ use flumen_wire::{
 };
 use std::collections::VecDeque;
 use std::io::IoSlice;
+
+/// The feature bit that tells the oldest supported release from the one before it.
+const FEATURE_OF_OLDEST_NODE: u64 = FEATURE_WORKERS;
 
 /// The correlation id of the hello and the login. Requests use other ids, and an error for the whole
 /// connection uses [`u32::MAX`].
@@ -121,24 +124,8 @@ impl Connection {
         address: Option<&str>,
         now: Moment,
     ) -> Result<Connection> {
-        let hello = HelloRequest {
-            features: hello.features
-                | FEATURE_SECURITY
-                | FEATURE_TRANSACTIONS
-                | node::FEATURE_OPERATIONS
-                | node::FEATURE_HEALTH
-                | node::FEATURE_BACKUP
-                | node::FEATURE_RIGHTS
-                | node::FEATURE_GAPS
-                | node::FEATURE_JOB_SCANS
-                | node::FEATURE_MEMBERS
-                | node::FEATURE_MIRRORS
-                | node::FEATURE_RETENTION_PREVIEW
-                | node::FEATURE_TERM_IDS
-                | node::FEATURE_TIERING
-                | node::FEATURE_WORKERS,
-            ..hello.clone()
-        };
+        let features = hello.features | FEATURE_SECURITY | node::FEATURE_TERM_IDS;
+        let hello = HelloRequest { features, ..hello.clone() };
         let mut connection = Connection::greet(&hello)?;
         if security.is_enabled() {
             address.map_or(Ok(()), |address| security.check_destination(address))?;
@@ -159,12 +146,7 @@ impl Connection {
         now: Moment,
     ) -> Result<Connection> {
         let hello = HelloRequest {
-            features: FEATURE_SKIP
-                | FEATURE_COMPACTED
-                | FEATURE_TRANSACTIONS
-                | node::FEATURE_CONDITIONAL_APPEND
-                | node::FEATURE_CONFIRMED_STARTS
-                | node::FEATURE_WORKERS,
+            features: FEATURE_SKIP | FEATURE_COMPACTED | node::FEATURE_CONFIRMED_STARTS,
             ..hello
         };
         match security.is_enabled() {
@@ -202,8 +184,8 @@ impl Connection {
         self.has_served
     }
 
-    /// Whether the node sends Skip frames.
-    pub(crate) fn reports_gaps(&self) -> bool {
+    /// Whether the hello has requested gap frames.
+    fn reports_gaps(&self) -> bool {
         self.hello.as_ref().is_some_and(|hello| hello.features & FEATURE_SKIP != 0)
     }
 
@@ -213,8 +195,9 @@ impl Connection {
     }
 
     fn greet(hello: &HelloRequest) -> Result<Connection> {
+        let hello = HelloRequest { features: hello.features | FEATURE_OF_OLDEST_NODE, ..hello.clone() };
         let mut outgoing = Outgoing::default();
-        encode_opening(HELLO_CORRELATION, hello, outgoing.pack())?;
+        encode_opening(HELLO_CORRELATION, &hello, outgoing.pack())?;
         Ok(Connection {
             receive: ReceiveBuffer::default(),
             outgoing,
@@ -242,8 +225,7 @@ impl Connection {
             return Ok(());
         }
         let message = format!(
-            "{kind:?} needs protocol version {}; upgrade the node, and make all nodes reachable from \
-             this client",
+            "{kind:?} needs protocol version {}; make all nodes reachable from this client",
             kind.since()
         );
         Err(Error::new(Code::Unsupported, message))
@@ -286,18 +268,7 @@ impl Connection {
     }
 
     /// Like [`Connection::send_batch`], for a conditional append.
-    pub(crate) fn send_batch_at(
-        &mut self,
-        raft_group: RaftGroupId,
-        expected: Offset,
-        batch: Bytes,
-    ) -> Result<u32> {
-        if self.hello.as_ref().is_none_or(|hello| hello.features & node::FEATURE_CONDITIONAL_APPEND == 0) {
-            return Err(Error::new(
-                Code::Unsupported,
-                "the node does not support conditional appends; upgrade all nodes",
-            ));
-        }
+    pub(crate) fn send_batch_at(&mut self, raft_group: RaftGroupId, expected: Offset, batch: Bytes) -> u32 {
         let correlation = self.note_batch(Acks::Quorum);
         node::encode_conditional_produce_header(
             correlation,
@@ -307,7 +278,7 @@ impl Connection {
             self.outgoing.pack(),
         );
         self.outgoing.push(batch);
-        Ok(correlation)
+        correlation
     }
 
     /// Like [`Connection::send_batch`], for a caller that writes the batch itself: `header` is set to the
@@ -435,13 +406,16 @@ impl Connection {
         if self.hello.is_some() {
             return Err(protocol_violation("received a second hello"));
         }
+        if hello.features & FEATURE_OF_OLDEST_NODE == 0 {
+            let message = format!(
+                "the node runs Flumen {}, but this client needs 0.1.4 or later; upgrade the node, or use a \
+                 client of its release",
+                hello.server_version.escape_debug()
+            );
+            return Err(Error::new(Code::Unsupported, message));
+        }
         self.hello = Some(hello.clone());
         let Some(login) = self.login() else { return Ok(Some(Event::Opened(hello))) };
-        if hello.features & FEATURE_SECURITY == 0 {
-            let message = "failed to log in: the node does not support logins; upgrade it and start it with \
-                           --security, or connect without credentials";
-            return Err(Error::new(Code::SecurityDisabled, message));
-        }
         let request = login.start()?;
         self.send_login(&request);
         Ok(None)

@@ -23,8 +23,7 @@ use crate::servers::Servers;
 use crate::settings::Settings;
 use bytes::Bytes;
 use flumen_model::limits::CLIENT_ID_BYTES_MAX;
-use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
-use flumen_wire::node;
+use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_wire::{
     FrameKind, HelloReply, HelloRequest, MetadataRequest, ProduceReply, Push, Request, RoutesRequest,
     decode_reply,
@@ -318,36 +317,8 @@ impl Session {
         request: R,
         now: Moment,
     ) -> CallId {
-        let send = move |connection: &mut Connection| {
-            if connection.hello().is_none_or(|hello| hello.features & node::FEATURE_TRANSACTIONS == 0) {
-                return Err(Error::new(
-                    Code::Unsupported,
-                    "the node does not support transactions; upgrade all nodes",
-                ));
-            }
-            connection.send(&request)
-        };
         self.resume();
-        self.calls.add(send, Route::Shard(ShardId(0)), OnLoss::Retry, now, &self.settings)
-    }
-
-    /// Starts a call that the leader of a queue's partition knows only with a feature; `CallCompleted` follows.
-    pub(crate) fn call_with_feature(
-        &mut self,
-        request: impl Request + Send + 'static,
-        feature: u64,
-        (topic, raft_group): (&str, RaftGroupId),
-        now: Moment,
-    ) -> CallId {
-        self.routes.topic(topic);
-        let send = move |connection: &mut Connection| {
-            if connection.hello().is_none_or(|hello| hello.features & feature == 0) {
-                return Err(Error::new(Code::Unsupported, "the node does not know this request; upgrade it"));
-            }
-            connection.send(&request)
-        };
-        let route = Route::Leader { topic: topic.to_owned(), raft_group };
-        self.calls.add(send, route, OnLoss::Retry, now, &self.settings)
+        self.call(request, Route::Shard(ShardId(0)), OnLoss::Retry, now)
     }
 
     /// Allows connections again after the nodes have refused the client, because the caller waits for a
@@ -396,11 +367,6 @@ impl Session {
     /// The best explanation for a timeout of a request to this endpoint.
     pub(crate) fn timeout_cause(&self, place: Endpoint) -> Option<&Error> {
         self.missing_leader().or(self.trouble_at(place)).or(self.stall.as_ref().and_then(Stall::cause))
-    }
-
-    /// Whether the node at an endpoint sends Skip frames.
-    pub(crate) fn reports_gaps(&self, place: Endpoint) -> bool {
-        self.links.get(&place).and_then(Link::connection).is_some_and(Connection::reports_gaps)
     }
 
     /// Checks the timeouts and sends the requests that are due.

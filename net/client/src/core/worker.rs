@@ -22,7 +22,6 @@ pub(crate) use confirmation::History;
 use confirmation::{Confirmation, Handover};
 use flumen_model::node::limits::ALONE_AFTER;
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
-use flumen_wire::node::FEATURE_CONFIRMED_STARTS;
 use flumen_wire::{
     AcknowledgeRequest, AcknowledgeType, Acknowledgement, AcquireReply, AcquireRequest, AcquiredRecords,
 };
@@ -77,7 +76,7 @@ pub struct AcquiredRecord {
     pub(crate) token: Option<Arc<LockToken>>,
     pub(crate) source: Source,
     confirmation: Confirmation,
-    /// Only for a record that is delivered alone, by a node of release 0.1.4 or later.
+    /// Only for a record that is delivered alone.
     pub(crate) history: Option<History>,
 }
 
@@ -510,7 +509,7 @@ impl WorkerEngine {
         let InFlight { place, unread_for, .. } = self.in_flight.swap_remove(index);
         self.last_unread_for = unread_for;
         let buffered = self.acquired.len();
-        let result = result.and_then(|body| self.unpack(&body, place, now));
+        let result = result.and_then(|body| self.unpack(&body, now));
         if self.acquired.len() > buffered {
             let arrived_at = Moment(now.0.saturating_sub(unread_for));
             self.arrived_at = if buffered == 0 { arrived_at } else { arrived_at.min(self.arrived_at) };
@@ -531,14 +530,12 @@ impl WorkerEngine {
     }
 
     /// Decodes a response and buffers its records.
-    fn unpack(&mut self, body: &Bytes, place: Endpoint, now: Moment) -> Result<()> {
+    fn unpack(&mut self, body: &Bytes, now: Moment) -> Result<()> {
         let after_code = body.slice(size_of::<u16>()..);
         let reply = AcquireReply::decode_reusing(&after_code, std::mem::take(&mut self.scratch.ranges))?;
         let raft_group = reply.group;
         let alone = reply.lent.first().filter(|range| range.deliveries > ALONE_AFTER);
-        // A node before release 0.1.4 counts every delivery, and would confirm a job that another worker has finished.
-        let unconfirmed = alone.filter(|_| self.session.has_feature(place, FEATURE_CONFIRMED_STARTS));
-        let unconfirmed = unconfirmed.map(|range| range.first);
+        let unconfirmed = alone.map(|range| range.first);
         let confirmation = unconfirmed.map_or(Confirmation::Done, |_| self.first_confirmation_step());
         let history = unconfirmed.map(|_| self.assumed_history);
         let result = self.buffer_records(reply, confirmation, history);
@@ -566,10 +563,7 @@ impl WorkerEngine {
         let (Some(first), mut run) = (ranges.first().map(|range| range.first), reply.batches) else {
             return Ok(());
         };
-        // Release 0.1.0 also hands out offsets that have no record.
-        if !run.is_empty() {
-            open::check(&run)?;
-        }
+        open::check(&run)?;
         records.clear();
         // A batch that cannot be decoded must not cost the jobs of the other batches a delivery.
         let mut result = Ok(());

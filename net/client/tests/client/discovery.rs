@@ -6,7 +6,6 @@ use flumen_client::core::subscriber::SubscriberEngine;
 use flumen_client::model::{Offset, PartitionNumber};
 use flumen_client::wire::OffsetCommit;
 use flumen_client::{Settings, Start, SubscriberSettings};
-use flumen_wire::node::FEATURE_SKIP;
 
 fn from_the_end(name: Option<&str>) -> SubscriberSettings {
     SubscriberSettings { name: name.map(Into::into), start: Start::Latest, ..SubscriberSettings::default() }
@@ -67,26 +66,21 @@ fn a_subscriber_of_single_partitions_reads_no_others() {
 
 #[test]
 fn the_position_passes_deleted_records_after_the_received_ones_are_read() {
-    // An older node sends no Skip frame, and is polled.
-    for (features, seconds) in [(FEATURE_SKIP, 0), (0, 4)] {
-        let mut node = node(1, 21);
-        node.features = features;
-        node.group_mut("t", 0).is_queue = true;
-        // The credit allows one batch of seven records at a time.
-        let mut world = world(SubscriberSettings { credit_bytes: 2, ..Default::default() }, node, 1);
-        world.until(|world| world.engine.has_read());
-        world.node.group_mut("t", 0).log_start = Offset(21);
-        run_seconds(&mut world, 1);
-        assert_eq!(world.engine.positions()[0].2, Offset(0));
-        assert_eq!(read_values(&mut world, 7), [0, 1, 2, 3, 4, 5, 6]);
-        assert_eq!(world.engine.positions()[0].2, Offset(7));
+    let mut node = node(1, 21);
+    node.group_mut("t", 0).is_queue = true;
+    // The credit allows one batch of seven records at a time.
+    let mut world = world(SubscriberSettings { credit_bytes: 2, ..Default::default() }, node, 1);
+    world.until(|world| world.engine.has_read());
+    world.node.group_mut("t", 0).log_start = Offset(21);
+    run_seconds(&mut world, 1);
+    assert_eq!(world.engine.positions()[0].2, Offset(0));
+    assert_eq!(read_values(&mut world, 7), [0, 1, 2, 3, 4, 5, 6]);
+    assert_eq!(world.engine.positions()[0].2, Offset(7));
 
-        run_seconds(&mut world, seconds);
-        assert_silent(&mut world);
-        assert_eq!(world.engine.positions()[0].2, Offset(21));
-        assert_eq!(world.engine.take_gaps(), [("t".into(), PartitionNumber(0), Offset(7)..Offset(21))]);
-        fill(&mut world.node, 0, 21, 22, 1);
-        assert_eq!(read_values(&mut world, 1), [21]);
-        assert!(world.engine.take_gaps().is_empty());
-    }
+    assert_silent(&mut world);
+    assert_eq!(world.engine.positions()[0].2, Offset(21));
+    assert_eq!(world.engine.take_gaps(), [("t".into(), PartitionNumber(0), Offset(7)..Offset(21))]);
+    fill(&mut world.node, 0, 21, 22, 1);
+    assert_eq!(read_values(&mut world, 1), [21]);
+    assert!(world.engine.take_gaps().is_empty());
 }

@@ -20,9 +20,13 @@ fn give(connection: &mut Connection, bytes: &[u8]) {
 }
 
 fn hello() -> Vec<u8> {
+    hello_with(flumen_wire::node::FEATURE_WORKERS)
+}
+
+fn hello_with(features: u64) -> Vec<u8> {
     let reply = HelloReply {
         version: 1,
-        features: 0,
+        features,
         shard: ShardId(1),
         shards: 2,
         node: uuid::Uuid::from_u128(9),
@@ -54,11 +58,20 @@ fn a_connection_opens_with_the_preface_and_a_hello() {
         "464c554d454e0001",                 // preface
         "13000000010001000000000000000000", // 19 bytes, Hello, version 1, correlation 0
         "01000100",                         // versions 1 to 1
-        "0000000000000000",                 // features
+        "0000010000000000",                 // features
         "0100",                             // shard 1
         "0100000063",                       // "c"
     );
     assert_eq!(hex(&drain(connection.outgoing())), expected);
+}
+
+#[test]
+fn a_node_before_the_previous_release_is_refused_with_a_remedy() {
+    let mut connection = Connection::open("c", None).unwrap();
+    give(&mut connection, &hello_with(0));
+    let error = connection.next_event().unwrap_err();
+    assert_eq!(error.code, Code::Unsupported);
+    assert!(error.message.contains("needs 0.1.4 or later; upgrade the node"), "{error}");
 }
 
 #[test]

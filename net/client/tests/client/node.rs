@@ -8,7 +8,7 @@ use flumen_client::model::{
     Code, Error, NodeId, Offset, ProducerId, RaftGroupId, Result, ShardId, TopicId, UnixMillis,
 };
 use flumen_client::wire::*;
-use flumen_wire::node::{FEATURE_SKIP, encode_skip};
+use flumen_wire::node::{FEATURES, encode_skip};
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;
 
@@ -68,7 +68,7 @@ impl Node {
             id: Uuid::from_u128(1),
             shards,
             version_max: VERSION_MAX,
-            features: 0,
+            features: FEATURES,
             topics: BTreeMap::new(),
             groups: BTreeMap::new(),
             positions: BTreeMap::new(),
@@ -414,7 +414,7 @@ impl Node {
             };
             if *next < group.log_start && group.is_queue {
                 *next = group.log_start;
-                if self.features & FEATURE_SKIP != 0 && *next == group.next {
+                if *next == group.next {
                     encode_skip(*handle, *next, out);
                 }
             }

@@ -497,15 +497,3 @@ proptest! {
         random_run(seed, true, Duration::from_millis(30 + seed % 100));
     }
 }
-
-#[test]
-fn an_older_node_gets_no_conditional_append_and_nothing_behind_it() {
-    let mut world = world(ProducerSettings::default(), Node::new(1).with_topic("t", 1), 1);
-    let record = RecordRef { partition: Some(PartitionNumber(0)), ..RecordRef::new("t", b"0") };
-    world.engine.send_at(&[record], Offset(0), 0, world.now).unwrap();
-    send(&mut world, "t", 0, 1);
-    assert!(run(&mut world, 2).values().all(|result| result.as_ref().unwrap_err().code == Code::Unsupported));
-    world.engine.resume("t", PartitionNumber(0));
-    send(&mut world, "t", 0, 2);
-    assert_eq!(run(&mut world, 1)[&2].as_ref().unwrap().offset, Some(Offset(0)));
-}

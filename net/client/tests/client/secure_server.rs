@@ -9,7 +9,7 @@ use flumen_tls::issue::Authority;
 use flumen_tls::rustls::{ServerConfig, ServerConnection};
 use flumen_tls::{NodeTls, Pem};
 use flumen_wire::FrameKind;
-use flumen_wire::node::{self, AuthenticateReply, AuthenticateRequest, FEATURE_SECURITY};
+use flumen_wire::node::{self, AuthenticateReply, AuthenticateRequest};
 use flumen_wire::{Body, FRAME_HEADER_BYTES, Next, Opening, frame, read_opening};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -53,8 +53,7 @@ struct Session {
 
 impl SecureServer {
     /// Starts a server with a new CA and a certificate for `name`.
-    pub(crate) fn start(mut node: Node, name: &str) -> SecureServer {
-        node.features |= FEATURE_SECURITY;
+    pub(crate) fn start(node: Node, name: &str) -> SecureServer {
         let now = UnixMillis(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
         let authority = Authority::generate(now).unwrap();
         let ca = authority.certificate_pem().to_string();

@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 
 pub(crate) type DriveReports = BTreeMap<ShardAddress, DriveReport>;
 
-/// Requests the reports concurrently. Shards that do not respond, or that run a release before 0.1.2, are
-/// left out.
+/// Requests the reports concurrently. Shards that do not respond are left out.
 pub(crate) async fn collect<B: IoBackend>(
     router: &Router<B>,
     shards: impl Iterator<Item = ShardAddress>,

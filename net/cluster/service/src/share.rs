@@ -218,7 +218,7 @@ impl<B: IoBackend> ShardService<B> {
             match self.keep_settings(&groups[0], &stored).await {
                 Ok(()) => {}
                 Err(error) if matches!(error.kind(), Kind::Retry | Kind::NotLeader) => return Err(error),
-                // A deletion is the remedy for a reached limit, and must also work beside old nodes.
+                // A deletion is the remedy for a reached limit, so it must not fail at one.
                 Err(error) => tracing::warn!(group = ?groups[0], %error,
                     "failed to keep the settings of a deleted share group; set them again before it is used"),
             }

@@ -5,9 +5,7 @@ use flumen_engine::metrics::{is_lag_complete, unread};
 use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_model::node::topic::check_name;
 use flumen_model::{Code, RaftGroupId, Result, TopicId};
-use flumen_wire::node::{
-    AssignedTopicsRequest, DescribeGapsRequest, FEATURE_GAPS, FEATURE_HEALTH, HEALTH_PARTITIONS_MAX,
-};
+use flumen_wire::node::{AssignedTopicsRequest, DescribeGapsRequest, HEALTH_PARTITIONS_MAX};
 use flumen_wire::{
     CommittedOffset, FetchOffsetsRequest, PartitionDescription, PartitionMetadata, ReadersReply,
     ReadersRequest, TopicMetadata,
@@ -97,7 +95,7 @@ pub fn summaries(node_client: &mut NodeClient, names: &[String]) -> Result<Vec<G
     Ok(all)
 }
 
-/// The gaps in the offsets of those partitions that have any. Releases before 0.1.3 report none.
+/// The gaps in the offsets of those partitions that have any.  
 pub fn offset_gaps(
     node_client: &mut NodeClient,
     states: &BTreeMap<RaftGroupId, PartitionDescription>,
@@ -105,30 +103,22 @@ pub fn offset_gaps(
     let long = states.values().filter(|state| OffsetGaps::may_be_in(state.log_start..state.high_watermark));
     let long = Vec::from_iter(long.map(|state| state.group));
     let mut all = BTreeMap::new();
-    if node_client.require(FEATURE_GAPS).is_ok() {
-        for some in long.chunks(HEALTH_PARTITIONS_MAX) {
-            for one in node_client.call_node(&DescribeGapsRequest { raft_groups: some.to_vec() })?.partitions
-            {
-                all.insert(
-                    one.raft_group,
-                    OffsetGaps(one.gaps.iter().map(|gap| (gap.start, gap.end)).collect()),
-                );
-            }
+    for some in long.chunks(HEALTH_PARTITIONS_MAX) {
+        for one in node_client.call_node(&DescribeGapsRequest { raft_groups: some.to_vec() })?.partitions {
+            all.insert(one.raft_group, OffsetGaps(one.gaps.iter().map(|gap| (gap.start, gap.end)).collect()));
         }
     }
     Ok(all)
 }
 
-/// The active consumers of a group or subscription. Earlier releases report none.
+/// The active consumers of a group or subscription.  
 pub fn readers(node_client: &mut NodeClient, name: &str) -> Result<ReadersReply> {
-    let reply =
-        node_client.call_if_supported(&ReadersRequest { subscription: name.to_owned(), is_reader: false })?;
-    Ok(reply.unwrap_or(ReadersReply { members: Vec::new(), readers: 0, is_group: false }))
+    node_client.call_node(&ReadersRequest { subscription: name.to_owned(), is_reader: false })
 }
 
-/// The topics that are assigned to a group's members. Releases before 0.1.2 report none.
+/// The topics that are assigned to a group's members.  
 pub fn assigned_topics(node_client: &mut NodeClient, name: &str, members: usize) -> Result<Vec<TopicId>> {
-    if members == 0 || node_client.require(FEATURE_HEALTH).is_err() {
+    if members == 0 {
         return Ok(Vec::new());
     }
     Ok(node_client.call_node(&AssignedTopicsRequest { group: name.to_owned() })?.topics)

@@ -198,7 +198,7 @@ pub fn replication_problems(shards: &[&Value]) -> Vec<String> {
     effects.into_iter().filter_map(problem).collect()
 }
 
-/// The problem of a node with a full disk. Release 0.1.0 does not report its directories.
+/// The problem of a node with a full disk.
 pub fn full_disk(shards: &[Value]) -> String {
     let full = shards.iter().filter(|shard| shard["full"] == true);
     let paths =

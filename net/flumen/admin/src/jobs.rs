@@ -3,7 +3,7 @@
 use crate::node_client::NodeClient;
 use flumen_engine::shares::JobState;
 use flumen_model::Result;
-use flumen_wire::node::{FEATURE_JOB_SCANS, ListedJob, ScanJobsRequest};
+use flumen_wire::node::{ListedJob, ScanJobsRequest};
 use serde::Serialize;
 use std::time::Instant;
 
@@ -40,7 +40,6 @@ pub fn list(
     scans: Vec<(usize, ScanJobsRequest)>,
     limits: &ListLimits<'_>,
 ) -> Result<JobList> {
-    client.require(FEATURE_JOB_SCANS)?;
     let mut jobs = Vec::new();
     for (partition, scan) in scans {
         let mut next = Some(scan.from);
@@ -88,7 +87,6 @@ impl Cancellation {
     /// Cancels the jobs of one partition, the last ones first. Otherwise a key's later job could start in
     /// between.
     pub fn add(&mut self, client: &mut NodeClient, scan: ScanJobsRequest) -> Result<()> {
-        client.require(FEATURE_JOB_SCANS)?;
         let scan = ScanJobsRequest { includes_ready: true, cancels: true, ..scan };
         let mut pages = Vec::new();
         for_each_page(client, ScanJobsRequest { is_dry_run: true, ..scan.clone() }, |jobs| {

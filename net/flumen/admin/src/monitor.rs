@@ -15,7 +15,7 @@ use flumen_client::blocking::RawConnection;
 use flumen_engine::activity::{ActivityEntry, ClientActivity, ShardActivity, TopicActivity};
 use flumen_model::{Code, Error, Result, ShardId};
 use flumen_wire::StatusRequest;
-use flumen_wire::node::{ActivityRequest, FEATURE_OPERATIONS};
+use flumen_wire::node::ActivityRequest;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -50,7 +50,6 @@ impl Sample {
     }
 }
 
-/// It is empty for a node of an earlier release.
 #[derive(Default)]
 struct NodeSample {
     shards: Vec<ShardSample>,
@@ -147,9 +146,7 @@ fn poll_shards(address: &str, open: &mut Vec<RawConnection>, connect: &Connect<'
     let (mut statuses, mut node) = NodeResponse::default();
     for connection in open {
         statuses.push(status::parse(connection.hello().shard, &connection.call(&StatusRequest {})?.json)?);
-        if connection.hello().features & FEATURE_OPERATIONS != 0 {
-            node.read_shard(connection)?;
-        }
+        node.read_shard(connection)?;
     }
     Ok((statuses, node))
 }

@@ -11,9 +11,8 @@ use flumen_client::{Security, Servers, Settings};
 use flumen_model::node::topic::check_not_reserved;
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
 use flumen_wire::{
-    DescribeRequest, FrameKind, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf,
-    PartitionDescription, PartitionMetadata, ReplicasRequest, Request, TopicMetadata,
-    VERSION_ADMIN_OPERATIONS, node,
+    DescribeRequest, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf, PartitionDescription,
+    PartitionMetadata, ReplicasRequest, Request, TopicMetadata,
 };
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant};
@@ -48,23 +47,12 @@ pub fn connect(server: &str, shard: Option<ShardId>, settings: &Settings) -> Res
 
 /// Sends one request to a node over a new connection with the latest protocol version.
 pub fn call_once<R: Request>(server: &str, request: &R, settings: &Settings) -> Result<R::Reply> {
-    connect_for(R::KIND, server, settings)?.call(request)
+    connect_latest(server, settings)?.call(request)
 }
 
-/// Opens a connection whose protocol version supports a kind of request.
-pub fn connect_for(kind: FrameKind, server: &str, settings: &Settings) -> Result<RawConnection> {
-    let connection =
-        RawConnection::connect_following_secure(server, Some(ShardId(0)), settings, &security())?;
-    if connection.hello().version < kind.since() {
-        return Err(too_old(server));
-    }
-    Ok(connection)
-}
-
-fn too_old(server: &str) -> Error {
-    let message =
-        format!("the node at {server} runs a release that does not support this command; upgrade it first");
-    Error::new(Code::Unsupported, message)
+/// Connects to shard 0 with the latest protocol version, which has every kind of request.
+pub fn connect_latest(server: &str, settings: &Settings) -> Result<RawConnection> {
+    RawConnection::connect_following_secure(server, Some(ShardId(0)), settings, &security())
 }
 
 /// The node forwards requests, so it reports `NotLeader` only until it learns of the new leader.
@@ -125,23 +113,8 @@ impl NodeClient {
         })
     }
 
-    /// Sends a request to shard 0 with the latest protocol version. `None` if the node does not support it.
-    pub fn call_if_supported<R: Request>(&mut self, request: &R) -> Result<Option<R::Reply>> {
-        let timeout = self.retry_timeout;
-        let connection = self.latest_protocol()?;
-        (connection.hello().version >= VERSION_ADMIN_OPERATIONS)
-            .then(|| with_retries(timeout, || connection.call(request)))
-            .transpose()
-    }
-
-    /// Like [`NodeClient::call_if_supported`], but fails on a node that is too old.
-    pub fn call_latest<R: Request>(&mut self, request: &R) -> Result<R::Reply> {
-        self.call_if_supported(request)?.ok_or_else(|| too_old(&self.server))
-    }
-
-    /// Sends a request of a kind that is newer than release 0.1.0 to shard 0.
+    /// Sends a request to shard 0 with the latest protocol version.
     pub fn call_node<R: Request>(&mut self, request: &R) -> Result<R::Reply> {
-        self.require(node::FEATURE_SECURITY)?;
         let timeout = self.retry_timeout;
         let connection = self.latest_protocol()?;
         with_retries(timeout, || connection.call(request))
@@ -150,16 +123,6 @@ impl NodeClient {
     /// Like [`NodeClient::call_node`], without a further connection and its login.
     pub fn call_on_first<R: Request>(&mut self, request: &R) -> Result<R::Reply> {
         self.connections.get_mut(&ShardId(0)).expect("it was opened first").call(request)
-    }
-
-    /// Fails if the node's release lacks a feature bit.
-    pub fn require(&self, feature: u64) -> Result<()> {
-        if self.hello.features & feature == 0 { Err(too_old(&self.server)) } else { Ok(()) }
-    }
-
-    /// Whether the node's release has transactions.
-    pub fn supports_transactions(&mut self) -> Result<bool> {
-        Ok(self.latest_protocol()?.hello().features & node::FEATURE_TRANSACTIONS != 0)
     }
 
     fn latest_protocol(&mut self) -> Result<&mut RawConnection> {
@@ -248,7 +211,7 @@ impl NodeClient {
     fn unknown(&mut self, name: &str) -> Error {
         // The metadata omits a topic that the user may not describe; this request reports the denial.
         if security().is_enabled()
-            && let Err(error) = self.call_if_supported(&ReplicasRequest { topic: name.to_owned() })
+            && let Err(error) = self.call_node(&ReplicasRequest { topic: name.to_owned() })
             && is_denied(&error)
         {
             return Error::new(error.code, format!("failed to look up topic {name}: {error}"));

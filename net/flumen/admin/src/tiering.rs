@@ -5,12 +5,11 @@ use flumen_engine::tiering::api::{Operation, TierReport};
 use flumen_model::node::topic::REMOTE_STORAGE_ENABLE;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::TopicMetadata;
-use flumen_wire::node::{FEATURE_TIERING, TieringRequest};
+use flumen_wire::node::TieringRequest;
 use serde::de::DeserializeOwned;
 
 /// Sends an operation to the node.
 pub fn call<T: DeserializeOwned>(client: &mut NodeClient, operation: &Operation) -> Result<T> {
-    client.require(FEATURE_TIERING)?;
     let reply = client.call_node(&TieringRequest { json: serde_json::json!(operation).to_string() })?;
     serde_json::from_str(&reply.json).map_err(|error| {
         Error::new(

@@ -176,7 +176,7 @@ impl Config {
 
     /// The settings for logins that all nodes should share. Of a path, only its use counts.
     pub fn login_settings(&self) -> BTreeMap<&'static str, String> {
-        // Release 0.1.2 does not list GSSAPI.
+        // Nodes compare this list, and those without Kerberos leave GSSAPI out.
         let is_listed = |method: &&str| {
             self.login.allows(method) && (*method != Mechanism::Gssapi.name() || self.is_usable(method))
         };

@@ -17,10 +17,10 @@ use flumen_model::node::limits::{Limits, PEER_FRAME_BYTES_MAX};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
 use flumen_node::NodeConfig;
 use flumen_wire::node::{
-    CopyCompactedReply, CopyCompactedRequest, CopySnapshotsRequest, FEATURE_BACKUP, HoldMarkersRequest,
-    HoldRecordsRequest, ReleaseMarkersRequest, SNAPSHOTS_BYTES_MAX, Snapshots,
+    CopyCompactedReply, CopyCompactedRequest, CopySnapshotsRequest, HoldRecordsRequest, SNAPSHOTS_BYTES_MAX,
+    Snapshots,
 };
-use flumen_wire::{Body, CopyReply, CopyRequest, FrameKind, HelloReply};
+use flumen_wire::{Body, CopyReply, CopyRequest, HelloReply};
 use indicatif::ProgressBar;
 use serde::Serialize;
 use std::sync::Arc;
@@ -100,8 +100,7 @@ impl RemoteSource {
     fn try_call<T>(&mut self, call: impl Fn(&mut RawConnection) -> Result<T>) -> Result<T> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => node_client::connect_for(
-                FrameKind::Copy,
+            None => node_client::connect_latest(
                 NodeClient::connect(&self.servers)?.server(),
                 &node_client::settings(),
             )?,
@@ -156,15 +155,6 @@ fn join_pieces(connection: &mut RawConnection, request: &CopyRequest, first: Cop
     }
 }
 
-/// Whether the node knows CopySnapshots and HoldRecords. An older one would close the connection.
-fn is_current(connection: &RawConnection) -> bool {
-    connection.hello().features & FEATURE_BACKUP != 0
-}
-
-fn too_old() -> Error {
-    Error::new(Code::Unsupported, "the node is older than release 0.1.2; upgrade it")
-}
-
 // These methods block, which is fine because the core has no other work.
 #[async_trait(?Send)]
 impl BackupSource for RemoteSource {
@@ -197,30 +187,16 @@ impl BackupSource for RemoteSource {
         let request = CopySnapshotsRequest { hold_ms, raft_groups: raft_groups.to_vec() };
         let rest = CopyRequest { group: RaftGroupId::METADATA, from: None, to: Offset(0), position: 0 };
         let copy = self.with_retries(|connection| {
-            let first = is_current(connection).then(|| connection.call(&request));
-            first.map(|first| join_pieces(connection, &rest, first?)).transpose()
+            let first = connection.call(&request)?;
+            join_pieces(connection, &rest, first)
         })?;
-        Ok(Snapshots::get(&copy.ok_or_else(too_old)?.piece)?.snapshots)
+        Ok(Snapshots::get(&copy.piece)?.snapshots)
     }
 
     async fn hold_records(&mut self, run: u64, partitions: Vec<(RaftGroupId, Offset)>) -> Result<Vec<Space>> {
         let request = HoldRecordsRequest { run, partitions };
-        let reply = self
-            .try_call(|connection| is_current(connection).then(|| connection.call(&request)).transpose())?;
-        Ok(reply
-            .ok_or_else(too_old)?
-            .low_disks
-            .into_iter()
-            .map(|(free, total)| Space { free, total })
-            .collect())
-    }
-
-    async fn hold_markers(&mut self, timeout_ms: u64) -> Result<u64> {
-        Ok(self.with_retries(|connection| connection.call(&HoldMarkersRequest { timeout_ms }))?.token)
-    }
-
-    async fn release_markers(&mut self, token: u64) -> Result<bool> {
-        Ok(self.with_retries(|connection| connection.call(&ReleaseMarkersRequest { token }))?.has_lasted)
+        let reply = self.try_call(|connection| connection.call(&request))?;
+        Ok(reply.low_disks.into_iter().map(|(free, total)| Space { free, total }).collect())
     }
 
     fn is_local_only(&self) -> bool {

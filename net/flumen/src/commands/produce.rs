@@ -78,13 +78,11 @@ struct Warned {
 }
 
 impl Input {
-    /// Inspects the first bytes: rejects UTF-16, and warns about compressed data.
-    fn check_encoding(&mut self, is_raw: bool) -> Result<()> {
+    fn warn_of_compression(&mut self) {
         if let Some(note) = self.lines.compression_note() {
             print::note(&note);
             self.warned.compressed = true;
         }
-        if is_raw { Ok(()) } else { self.lines.refuse_utf_16() }
     }
 
     fn warn_of_carriage_return(&mut self, has_one: bool) {
@@ -109,7 +107,7 @@ impl Input {
         Error::new(error.code, format!("{}: {}", self.lines.location(), error.message))
     }
 
-    fn open(file: Option<&Path>) -> Result<Input> {
+    fn open(file: Option<&Path>, is_raw: bool) -> Result<Input> {
         let path = file.filter(|path| *path != Path::new("-"));
         let name = path.map_or("standard input".to_owned(), |path| path.display().to_string());
         let opened = match path {
@@ -124,7 +122,7 @@ impl Input {
         } else {
             ProgressBar::hidden()
         };
-        let source = Source::new(file, &name, metadata.is_file());
+        let source = Source::new(file, &name, metadata.is_file(), is_raw);
         Ok(Input {
             lines: Lines::new(BufReader::with_capacity(READ_BYTES, source.clone()), name),
             source,
@@ -265,7 +263,7 @@ impl LineProducer {
     fn send_next(&mut self, input: &mut Input, args: &ProduceArgs) -> Result<bool> {
         let is_first = input.lines.number() == 0;
         if is_first {
-            input.check_encoding(args.raw)?;
+            input.warn_of_compression();
         }
         let line = match input.lines.next() {
             Ok(Some(line)) => line,
@@ -372,8 +370,7 @@ fn header_bytes(header: &Header) -> usize {
     HEADER_LENGTHS_BYTES + header.key.len() + header.value.as_ref().map_or(0, |value| value.len())
 }
 
-/// The topic's maximum batch size: its own limit, otherwise the node's. Nodes of earlier releases do not
-/// report theirs.
+/// The topic's maximum batch size: its own limit, otherwise the node's.
 fn batch_bytes_max(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<usize> {
     let topic_limit = topic.settings.iter().find(|(key, _)| key == "max.message.bytes");
     let bytes = match topic_limit {
@@ -446,7 +443,7 @@ fn producer_settings(args: &ProduceArgs) -> ProducerSettings {
 /// `flumen produce`
 pub(crate) fn run(args: &ProduceArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     StallNotes::All.enable();
-    let mut input = Input::open(args.file.as_deref())?;
+    let mut input = Input::open(args.file.as_deref(), args.raw)?;
     if args.format == Some(InputFormat::Json) {
         let is_compressed = args.compression != Compression::None;
         input.lines.allow_line_bytes(if is_compressed {

@@ -148,7 +148,7 @@ fn queue_stats(node_client: &mut NodeClient, topic: &TopicMetadata, now: UnixMil
         node_client.call_node(&CountJobsRequest { groups })?
     } else {
         CountJobsReply {
-            queues: node_client.call_latest(&DescribeQueuesRequest { groups })?.queues,
+            queues: node_client.call_node(&DescribeQueuesRequest { groups })?.queues,
             blocked: 0,
             scheduled: 0,
         }

@@ -155,7 +155,7 @@ pub(super) async fn epoch_ends<B: IoBackend>(
     OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
 
-/// Maps the special timestamps of tiered storage to their local equivalents, which older nodes know too.
+/// Maps the special timestamps of tiered storage to their local equivalents.
 fn without_tiering(time: i64) -> i64 {
     match time {
         EARLIEST_LOCAL => EARLIEST,

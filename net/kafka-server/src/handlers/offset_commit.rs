@@ -116,14 +116,7 @@ async fn commit_and_clear<B: IoBackend>(
     if cleared.is_empty() {
         return context.router().call_coordinator(commit).await;
     }
-    match context.router().call_coordinator(ClearOffsets { commit: commit.clone(), cleared }).await {
-        // A coordinator of an older release cannot clear offsets. Commit the others anyway.
-        Err(error) if error.code == Code::Unsupported => {
-            context.router().call_coordinator(commit).await?;
-            Err(Error::new(Code::InvalidRequest, error.message))
-        }
-        result => result,
-    }
+    context.router().call_coordinator(ClearOffsets { commit, cleared }).await
 }
 
 async fn log_start<B: IoBackend>(

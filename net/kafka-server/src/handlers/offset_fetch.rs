@@ -18,7 +18,7 @@ use flumen_kafka::messages::offset_fetch_response::{
 use flumen_kafka::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use flumen_kafka::{Api, EncodedList, Header, StrBytes, codes};
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
-use flumen_model::{Code, PartitionNumber, Result, TopicId};
+use flumen_model::{PartitionNumber, Result, TopicId};
 use flumen_rpc::transactions::{FetchStableOffsets, StableOffsets};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -204,11 +204,7 @@ async fn committed_offsets<B: IoBackend>(
     requires_stable: bool,
 ) -> Result<StableOffsets> {
     if requires_stable {
-        match context.router().call_transaction_coordinator(FetchStableOffsets(request.clone())).await {
-            // A coordinator of an older release has no transactions.
-            Err(error) if error.code == Code::Unsupported => {}
-            found => return found,
-        }
+        return context.router().call_transaction_coordinator(FetchStableOffsets(request)).await;
     }
     Ok((context.router().call_coordinator(request).await?, Vec::new()))
 }

@@ -8,7 +8,6 @@ mod snapshots;
 use crate::context::RequestContext;
 use crate::forward::ShardAddress;
 use bytes::Bytes;
-use flumen_engine::backup::without_term_ids;
 use flumen_engine::groups::{AnyGroupRequest, FetchOffsets};
 use flumen_engine::{CompactedChunk, Records};
 use flumen_io::IoBackend;
@@ -19,7 +18,7 @@ use flumen_rpc::{
     CompactedRecords, DescribePartitions, FetchSnapshot, MetadataVersion, MissingRecords,
     PartitionDescription, single_result,
 };
-use flumen_wire::node::{CopyCompactedReply, CopyCompactedRequest, FEATURE_TERM_IDS};
+use flumen_wire::node::{CopyCompactedReply, CopyCompactedRequest};
 use flumen_wire::{CopyReply, CopyRequest};
 use std::cell::Cell;
 
@@ -193,17 +192,13 @@ async fn copy_partition<B: IoBackend>(
     Ok((snapshot(context, (node, shard), raft_group).await?, to))
 }
 
-/// A Raft group's snapshot, in a form that the client's release reads.
+/// A Raft group's snapshot from its leader.
 async fn snapshot<B: IoBackend>(
     context: &RequestContext<B>,
     (node, shard): ShardAddress,
     raft_group: RaftGroupId,
 ) -> Result<Bytes> {
-    let snapshot = context.router.call_node(node, shard, FetchSnapshot(raft_group)).await?;
-    match context.features & FEATURE_TERM_IDS {
-        0 => without_term_ids(snapshot, raft_group),
-        _ => Ok(snapshot),
-    }
+    context.router.call_node(node, shard, FetchSnapshot(raft_group)).await
 }
 
 /// Whether the records have every offset that they cover below the log start offset. A replica does not track

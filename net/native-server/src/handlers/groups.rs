@@ -33,7 +33,7 @@ impl<B: IoBackend> Connection<B> {
             is_active: registration.is_active && !self.is_reader.replace(true),
             ..registration
         };
-        // A controller of an older release does not track readers.
+        // Without a controller, the members are still worth reporting.
         let readers = self.context.router.call_controller(registration.clone()).await.unwrap_or(0) as u32;
         if registration.is_active {
             drop(

@@ -95,7 +95,6 @@ pub(crate) async fn describe_health<B: IoBackend>(
 fn health(view: &MetadataView, partition: &Partition, report: Result<HealthReport>) -> PartitionHealth {
     let (status, isr) = match report {
         Ok(report) if report.status != PartitionStatus::Unavailable.name() => (report.status, report.isr),
-        Err(error) if error.code == Code::Unsupported => (PartitionStatus::Unknown.into(), Vec::new()),
         _ => (PartitionStatus::Unavailable.into(), Vec::new()),
     };
     let offline = view.nodes().iter().filter(|node| node.offline && partition.on(node.id).is_some());

@@ -68,14 +68,6 @@ pub(crate) async fn handle_transaction<B: IoBackend>(
             context.access.audit("abort transaction", &request.id);
             reply::<AbortTransactionRequest>(correlation, &Empty)
         }
-        AnyRequest::HoldMarkers(request) => {
-            let token = router.call_transaction_coordinator(HoldMarkers(request.timeout_ms)).await?;
-            reply::<HoldMarkersRequest>(correlation, &HoldMarkersReply { token })
-        }
-        AnyRequest::ReleaseMarkers(request) => {
-            let has_lasted = router.call_transaction_coordinator(ReleaseMarkers(request.token)).await?;
-            reply::<ReleaseMarkersRequest>(correlation, &ReleaseMarkersReply { has_lasted })
-        }
         other => return Err(unexpected(other.kind())),
     })
 }

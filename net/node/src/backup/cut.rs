@@ -38,7 +38,7 @@ pub(super) struct Cut {
     pub(super) metadata: RaftGroupState,
     pub(super) machine: Metadata,
     pub(super) partitions: Snapshots,
-    pub(super) transactional: BTreeSet<RaftGroupId>,
+    transactional: BTreeSet<RaftGroupId>,
 }
 
 impl Cut {
@@ -57,7 +57,7 @@ impl Cut {
                 plain.clear();
             }
             let began = backend.now();
-            let held = read_held(backend, source, &transactional, &plain).await?;
+            let held = read_held(source, &transactional, &plain).await?;
             // Producers get twice the time of a hold before the next one.
             let pause = 2 * backend.now().since(began).min(Duration::from_millis(MARKER_HOLD_MS_MAX));
             if let Some(held) = held {
@@ -78,7 +78,7 @@ impl Cut {
         Err(Error::new(
             Code::NotReady,
             "failed to take snapshots that agree on transactions without stalling producers; check the \
-             cluster's health, upgrade nodes older than 0.1.2, and run the backup again",
+             cluster's health, and run the backup again",
         ))
     }
 
@@ -165,9 +165,8 @@ async fn read(
 }
 
 /// Reads the internal Raft groups and then these partitions. `None` if that did not succeed within one hold
-/// on markers. The `plain` ones are left out if there is no hold, or if each takes a round trip.
+/// on markers. The `plain` ones are left out if there is no hold.
 async fn read_held(
-    backend: &impl IoBackend,
     source: &mut dyn BackupSource,
     transactional: &BTreeSet<RaftGroupId>,
     plain: &[RaftGroupId],
@@ -175,38 +174,19 @@ async fn read_held(
     let mut all: Vec<_> = INTERNAL.iter().chain(transactional).copied().collect();
     let snapshots = match transactional.is_empty() {
         true => vec![source.snapshot(all[0]).await?, source.snapshot(all[1]).await?],
-        false => match source.snapshots(&[&all, plain].concat(), MARKER_HOLD_MS_MAX).await {
-            Err(error) if error.code == Code::Unsupported => {
-                read_held_one_by_one(backend, source, &all).await?
+        false => {
+            if !plain.is_empty() {
+                tracing::debug!(
+                    count = plain.len(),
+                    "read partitions without transactions within the hold on markers"
+                );
             }
-            snapshots => {
-                if !plain.is_empty() {
-                    tracing::debug!(
-                        count = plain.len(),
-                        "read partitions without transactions within the hold on markers"
-                    );
-                }
-                all.extend(plain);
-                snapshots?
-            }
-        },
+            all.extend(plain);
+            source.snapshots(&all, MARKER_HOLD_MS_MAX).await?
+        }
     };
     let is_complete = snapshots.len() == all.len() && !snapshots.iter().any(Bytes::is_empty);
     let decoded =
         all.into_iter().zip(snapshots).map(|(id, snapshot)| (id, RaftGroupState::decode(snapshot, id)));
     Ok(is_complete.then(|| decoded.collect()))
-}
-
-async fn read_held_one_by_one(
-    backend: &impl IoBackend,
-    source: &mut dyn BackupSource,
-    raft_groups: &[RaftGroupId],
-) -> Result<Vec<Bytes>> {
-    let token = source.hold_markers(MARKER_HOLD_MS_MAX).await?;
-    let until = backend.now().plus(Duration::from_millis(MARKER_HOLD_MS_MAX));
-    let mut snapshots = Vec::new();
-    for raft_group in raft_groups.iter().take_while(|_| backend.now() < until) {
-        snapshots.push(source.snapshot(*raft_group).await.unwrap_or_default());
-    }
-    Ok(if source.release_markers(token).await? { snapshots } else { Vec::new() })
 }

@@ -90,7 +90,7 @@ impl<'a, B: IoBackend> Run<'a, B> {
     ) -> Result<BackupOutcome> {
         let Destination { backend, config, superblock, previous, shards } = self.destination;
         self.is_history_unproven |= !self.destination.check_history(&cut)? && previous.moment.is_some();
-        let Cut { offsets, metadata, machine, partitions, mut transactional } = cut;
+        let Cut { offsets, metadata, machine, partitions, .. } = cut;
         let committed = Offsets::restore(&offsets.machine)?;
         self.check_tiered(&machine.view(), &partitions)?;
         let mut alone = machine.to_standalone(superblock.directory_id, superblock.shards);
@@ -98,9 +98,6 @@ impl<'a, B: IoBackend> Run<'a, B> {
         earlier.require_unchanged(self.destination, &kept)?;
         let view = alone.view();
         let metadata = RaftGroupState { machine: alone.snapshot(), ..metadata };
-        transactional
-            .retain(|id| view.partition(*id).is_some_and(|(topic, _)| topic.settings.is_compacted()));
-        self.source.compacted = transactional;
         self.source.hold(self.copied_ends(&machine.view())).await;
         if super::is_enforcing(&view) && !self.destination.is_staged() {
             marker::store(*backend, &config.data, Some(Marker::Enforced)).await?;
@@ -215,7 +212,7 @@ impl<'a, B: IoBackend> Run<'a, B> {
             _ if matches!(error.code, Code::OffsetOutOfRange | Code::UnknownTopic) => {
                 self.outdated.insert(raft_group);
                 let message = "the source keeps deleting or compacting records before they are copied; \
-                    upgrade nodes older than 0.1.2, or run the backup with a higher --rate";
+                    run the backup with a higher --rate";
                 Ok(Error::new(Code::NotReady, message))
             }
             Kind::Corrupt | Kind::NotLeader | Kind::Retry if error.code != Code::DiskFull => {

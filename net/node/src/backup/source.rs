@@ -1,11 +1,11 @@
 //! A backup's source that keeps a hold on the records that are not copied yet.
 
 use bytes::Bytes;
-use flumen_engine::backup::{BackupSource, DEFER_COMPACTION, async_trait};
+use flumen_engine::backup::{BackupSource, async_trait};
 use flumen_engine::{CompactedChunk, Records};
 use flumen_io::{IoBackend, Mono, Space};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -19,9 +19,6 @@ pub(super) struct HoldingSource<'a, B> {
     destination: &'a Path,
     run: u64,
     needed_from: BTreeMap<RaftGroupId, Offset>,
-    /// The compacted partitions with transactions. A node before release 0.1.2 defers their compaction one by
-    /// one.
-    pub(super) compacted: BTreeSet<RaftGroupId>,
     next_renewal: Mono,
     /// A disk of the source was too full for the hold.
     has_given_way: bool,
@@ -35,7 +32,6 @@ impl<'a, B: IoBackend> HoldingSource<'a, B> {
             destination,
             run: backend.entropy(),
             needed_from: BTreeMap::new(),
-            compacted: BTreeSet::new(),
             next_renewal: Mono::default(),
             has_given_way: false,
         }
@@ -63,11 +59,6 @@ impl<'a, B: IoBackend> HoldingSource<'a, B> {
     async fn renew(&mut self) -> Vec<Space> {
         let began = self.backend.now();
         let held = self.source.hold_records(self.run, self.needed_from.clone().into_iter().collect()).await;
-        if held.as_ref().is_err_and(|error| error.code == Code::Unsupported) {
-            for raft_group in self.compacted.iter().filter(|id| self.needed_from.contains_key(id)) {
-                drop(self.source.compacted_records(*raft_group, DEFER_COMPACTION).await);
-            }
-        }
         let now = self.backend.now();
         let low_disks = held.unwrap_or_default();
         self.next_renewal =
@@ -123,14 +114,6 @@ impl<B: IoBackend> BackupSource for HoldingSource<'_, B> {
     ) -> Result<CompactedChunk> {
         self.prepare_read().await?;
         self.source.compacted_records(raft_group, range).await
-    }
-
-    async fn hold_markers(&mut self, timeout_ms: u64) -> Result<u64> {
-        self.source.hold_markers(timeout_ms).await
-    }
-
-    async fn release_markers(&mut self, token: u64) -> Result<bool> {
-        self.source.release_markers(token).await
     }
 
     fn is_local_only(&self) -> bool {

@@ -283,10 +283,7 @@ kinds! {
         DescribeTransaction = 55, DescribeTransactionRequest => DescribeTransactionReply, Answered, Any, since 1;
         /// Aborts a transaction for an operator.
         AbortTransaction = 56, AbortTransactionRequest => Empty, Answered, Any, since 1;
-        /// Holds back transaction markers for a backup.
-        HoldMarkers = 57, HoldMarkersRequest => HoldMarkersReply, Answered, Any, since 1;
-        /// Ends a hold on markers.
-        ReleaseMarkers = 58, ReleaseMarkersRequest => ReleaseMarkersReply, Answered, Any, since 1;
+        // 57 and 58 are retired.
         /// Returns a shard's load, and the traffic of its topics and clients.
         Activity = 59, ActivityRequest => ActivityReply, Answered, Any, since 1;
         /// Changes live settings.

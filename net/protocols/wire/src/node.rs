@@ -26,7 +26,7 @@ pub const FEATURE_SKIP: u64 = 1;
 pub const FEATURE_SECURITY: u64 = 2;
 /// The feature bit with which a client accepts [`Compacted`] frames.
 pub const FEATURE_COMPACTED: u64 = 4;
-/// The feature bit of a node that knows the kinds from InitTransactions to ReleaseMarkers.
+/// The feature bit of a node that knows the kinds from InitTransactions to AbortTransaction.
 pub const FEATURE_TRANSACTIONS: u64 = 8;
 /// The feature bit of a node that knows Activity and ChangeSettings.
 pub const FEATURE_OPERATIONS: u64 = 16;

@@ -94,28 +94,4 @@ message! {
         /// The transactional id.
         id: String,
     }
-
-    /// Holds back transaction markers while a backup takes its snapshots.
-    struct HoldMarkersRequest {
-        /// The hold ends by itself after this time.
-        timeout_ms: u64,
-    }
-
-    /// A hold on markers.
-    struct HoldMarkersReply {
-        /// It identifies the hold.
-        token: u64,
-    }
-
-    /// Ends a hold on markers.
-    struct ReleaseMarkersRequest {
-        /// The hold.
-        token: u64,
-    }
-
-    /// The end of a hold.
-    struct ReleaseMarkersReply {
-        /// False if it had timed out, or the coordinator has changed.
-        has_lasted: bool,
-    }
 }

@@ -457,20 +457,14 @@ impl ProducerEngine {
             self.congested = true;
             return false;
         }
-        let sent = match expected {
-            None => Ok(connection.send_batch(raft_group, self.settings.acks, batch)),
+        let correlation = match expected {
+            None => connection.send_batch(raft_group, self.settings.acks, batch),
             Some(expected) => connection.send_batch_at(raft_group, expected, batch),
         };
-        let finished = match sent {
-            Ok(correlation) => {
-                if self.settings.acks != Acks::None {
-                    self.flights.entry(leader).or_default().push_back((correlation, raft_group));
-                }
-                queue.send_queue.sent(place, correlation)
-            }
-            Err(error) => queue.send_queue.on_fatal_error(place, error),
-        };
-        if let Some(finished) = finished {
+        if self.settings.acks != Acks::None {
+            self.flights.entry(leader).or_default().push_back((correlation, raft_group));
+        }
+        if let Some(finished) = queue.send_queue.sent(place, correlation) {
             let topic = queue.topic.clone();
             let partition = queue.partition;
             self.finish(&topic, partition, finished);

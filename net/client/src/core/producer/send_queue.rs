@@ -447,7 +447,7 @@ impl SendQueue {
     }
 
     /// Handles an error that is not retriable.
-    pub(crate) fn on_fatal_error(&mut self, index: usize, error: Error) -> Option<Finished> {
+    fn on_fatal_error(&mut self, index: usize, error: Error) -> Option<Finished> {
         if self.identity.is_some() {
             self.gap = true;
             self.needs_identity |= self.batches[index].maybe_appended || error.code == Code::ProducerFenced;

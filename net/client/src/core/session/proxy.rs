@@ -3,12 +3,10 @@
 
 use super::Session;
 use super::silence::{PRIMARY, STANDBY};
-use crate::core::connection::Connection;
 use crate::core::link::{BOOTSTRAP, Endpoint, Link};
 use crate::core::moment::Moment;
 use flumen_model::{Code, Error, RaftGroupId};
 use flumen_wire::Request;
-use flumen_wire::node::FEATURE_WORKERS;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,12 +80,6 @@ impl Session {
         self.drop_links(|_| true, &error, true, now);
     }
 
-    /// Whether a link is up, and its node has a feature.
-    pub(crate) fn has_feature(&self, place: Endpoint, feature: u64) -> bool {
-        let connection = self.links.get(&place).filter(|link| link.is_up()).and_then(Link::connection);
-        connection.and_then(Connection::hello).is_some_and(|hello| hello.features & feature != 0)
-    }
-
     /// Whether a partition's leader is not connected, or has not responded for `timeout`.
     pub(crate) fn is_late(&self, raft_group: RaftGroupId, timeout: Duration, now: Moment) -> bool {
         let link = self.routes.endpoint(raft_group).and_then(|place| self.links.get(&place));
@@ -118,8 +110,7 @@ impl Session {
             let waiting_since = since.filter(|_| link.last_error.is_none());
             let is_late = link.last_error.is_some() || waiting_since?.until(now) >= timeout;
             let other = if place.node == BOOTSTRAP { STANDBY } else { PRIMARY };
-            // A node before release 0.1.4 cannot proxy a worker's requests.
-            let has_proxy = self.has_feature(other, FEATURE_WORKERS);
+            let has_proxy = self.links.get(&other).is_some_and(Link::is_up);
             (!self.uses_proxy && is_late && has_proxy).then_some(Unresponsive { place, waiting_since })
         })
     }

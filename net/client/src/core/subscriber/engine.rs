@@ -66,8 +66,6 @@ pub struct SubscriberEngine {
     /// Subscribe requests without a response.
     subscribe_requests: BTreeMap<(Endpoint, u32), u32>,
     offset_calls: BTreeMap<CallId, PartId>,
-    /// Requests for a log start, with the handle of the subscription that they are for.
-    log_start_calls: BTreeMap<CallId, u32>,
     /// Offsets that were deleted unread, until the caller takes them: from the first gap to the end of the
     /// last.
     gaps: BTreeMap<PartId, Range<Offset>>,
@@ -112,7 +110,6 @@ impl SubscriberEngine {
             last_handle: 0,
             subscribe_requests: BTreeMap::new(),
             offset_calls: BTreeMap::new(),
-            log_start_calls: BTreeMap::new(),
             gaps: BTreeMap::new(),
             committed_offsets: None,
             fetch_offsets_call: None,
@@ -453,10 +450,7 @@ impl SubscriberEngine {
         let Some(handle) = self.subscribe_requests.remove(&(place, correlation)) else { return };
         let Some(&id) = self.handles.get(&handle) else { return };
         match decode_reply::<SubscribeRequest>(body) {
-            Ok(reply) => {
-                self.parts[id].backoff.reset();
-                self.parts[id].high_watermark = reply.high_watermark;
-            }
+            Ok(_) => self.parts[id].backoff.reset(),
             Err(error) => {
                 self.handles.remove(&handle);
                 self.refused(id, error, now);
@@ -518,7 +512,6 @@ impl SubscriberEngine {
         };
         let part = &mut self.parts[id];
         part.fetch_offset = part.fetch_offset.max(behind);
-        part.high_watermark = push.high_watermark;
         part.queued_bytes += push.batches.len();
         if part.queue.is_empty() {
             self.ready.push_back(id);
@@ -547,7 +540,6 @@ impl SubscriberEngine {
         if let Some(id) = self.offset_calls.remove(&call) {
             return self.on_list_offsets(id, call, result, now);
         }
-        self.take_log_start(call, &result);
         self.end_offsets.on_response(call, &result, &mut self.session);
         self.on_heartbeat_response(call, &result, now);
         self.on_commit_response(call, result, now);

@@ -50,8 +50,6 @@ pub(crate) struct PartitionState {
     seeking: bool,
     /// The next offset to receive; all lower offsets are queued or read.
     pub(crate) fetch_offset: Offset,
-    /// The latest high watermark that the node has sent.
-    pub(crate) high_watermark: Offset,
     /// The next offset to return to the caller, once it is known.
     pub(crate) position: Option<Offset>,
     /// The committed offset.
@@ -86,7 +84,6 @@ impl PartitionState {
             paused_batch: None,
             seeking: false,
             fetch_offset: Offset(0),
-            high_watermark: Offset(0),
             position: None,
             committed: None,
             first_uncommitted: None,

@@ -6,16 +6,13 @@
 //! only as it hands the job over.
 
 use super::{AcquiredRecord, RARE_POLL_FRACTION, WorkerEngine};
-use crate::core::calls::CallId;
+use crate::core::calls::{CallId, OnLoss, Route};
 use crate::core::moment::Moment;
 use crate::core::queue_rules::QueueRules;
 use bytes::Bytes;
 use flumen_model::{Offset, RaftGroupId, Result};
-use flumen_wire::decode_reply;
-use flumen_wire::node::{
-    ConfirmStartRequest, DescribeDeliveryReply, DescribeDeliveryRequest, FEATURE_CONFIRMED_STARTS,
-    FEATURE_WORKERS,
-};
+use flumen_wire::node::{ConfirmStartRequest, DescribeDeliveryReply, DescribeDeliveryRequest};
+use flumen_wire::{Request, decode_reply};
 use std::time::Duration;
 
 /// A record is returned if its leader has not responded within this time.
@@ -140,7 +137,17 @@ impl WorkerEngine {
         now: Moment,
     ) -> CallId {
         let request = ConfirmStartRequest { raft_group, worker: self.worker, offset, is_alone };
-        self.session.call_with_feature(request, FEATURE_CONFIRMED_STARTS, (&self.queue, raft_group), now)
+        self.call_leader(request, raft_group, now)
+    }
+
+    fn call_leader(
+        &mut self,
+        request: impl Request + Send + 'static,
+        raft_group: RaftGroupId,
+        now: Moment,
+    ) -> CallId {
+        let route = Route::Leader { topic: self.queue.to_string(), raft_group };
+        self.session.call(request, route, OnLoss::Retry, now)
     }
 
     /// Ends an isolation that is over. The leader must first learn that its job no longer runs alone.
@@ -160,8 +167,7 @@ impl WorkerEngine {
         let confirmation = match next.confirmation {
             Confirmation::Needed => {
                 let request = DescribeDeliveryRequest { raft_group, offset };
-                let call =
-                    self.session.call_with_feature(request, FEATURE_WORKERS, (&self.queue, raft_group), now);
+                let call = self.call_leader(request, raft_group, now);
                 Confirmation::Describing { call, until }
             }
             Confirmation::Described if self.isolation.admit(next) => {

@@ -1,13 +1,10 @@
 //! Tests of a worker's buffer, without a node.
 
 use super::*;
-use crate::core::link::BOOTSTRAP;
 use bytes::BytesMut;
+use flumen_model::UnixMillis;
 use flumen_model::batch::{BatchBuilder, Compression, assign};
-use flumen_model::{ShardId, UnixMillis};
 use flumen_wire::{FRAME_HEADER_BYTES, encode_acquire_reply_header};
-
-const PLACE: Endpoint = Endpoint { node: BOOTSTRAP, shard: ShardId(0) };
 
 fn at(seconds: u64) -> Moment {
     Moment(Duration::from_secs(seconds))
@@ -41,7 +38,7 @@ fn response(value_sizes: &[usize], deliveries: u8) -> Bytes {
 /// A worker that has sent the confirmation of a record, and that call.
 fn confirming_worker() -> (WorkerEngine, CallId) {
     let mut worker = waiting_worker();
-    worker.unpack(&response(&[1], 3), PLACE, at(0)).unwrap();
+    worker.unpack(&response(&[1], 3), at(0)).unwrap();
     worker.acquired[0].as_mut().unwrap().confirmation = Confirmation::Described;
     worker.work(at(0));
     let Ok(AcquiredRecord { confirmation: Confirmation::Sent { call, .. }, .. }) = worker.acquired[0] else {
@@ -53,16 +50,9 @@ fn confirming_worker() -> (WorkerEngine, CallId) {
 #[test]
 fn a_batch_that_is_too_large_to_decompress_does_not_hide_its_neighbours() {
     let mut worker = waiting_worker();
-    let error = worker.unpack(&response(&[1, 65 << 20, 1], 1), PLACE, at(0)).unwrap_err();
+    let error = worker.unpack(&response(&[1, 65 << 20, 1], 1), at(0)).unwrap_err();
     assert_eq!(error.code, Code::BatchTooLarge);
     assert_eq!(worker.buffered(), [(RaftGroupId(9), Offset(0)), (RaftGroupId(9), Offset(2))]);
-}
-
-#[test]
-fn a_retried_record_needs_no_confirmation_from_a_node_without_that_feature() {
-    let mut worker = waiting_worker();
-    worker.unpack(&response(&[1], 3), PLACE, at(0)).unwrap();
-    assert_eq!(worker.next().unwrap().unwrap().deliveries, 3);
 }
 
 #[test]
@@ -86,7 +76,7 @@ fn isolating_worker_and_sibling() -> (WorkerEngine, WorkerEngine) {
         ([(); 2].map(|()| waiting_worker()), Arc::<Siblings>::default());
     worker.join(siblings.clone());
     sibling.join(siblings);
-    worker.unpack(&response(&[1], 3), PLACE, at(0)).unwrap();
+    worker.unpack(&response(&[1], 3), at(0)).unwrap();
     let job = worker.acquired[0].as_mut().unwrap();
     job.history = Some(History { was_abandoned: true, deliveries_max: 3, is_ordered: true });
     job.confirmation = Confirmation::Done;

@@ -5,8 +5,8 @@ use crate::node_client::NodeClient;
 use flumen_engine::health::PartitionStatus;
 use flumen_engine::offset_gaps::OffsetGaps;
 use flumen_model::{NodeId, RaftGroupId, Result};
-use flumen_wire::node::{DescribeHealthRequest, FEATURE_HEALTH, HEALTH_PARTITIONS_MAX, PartitionHealth};
-use flumen_wire::{PartitionDescription, PartitionState, ReplicasRequest, TopicMetadata};
+use flumen_wire::node::{DescribeHealthRequest, HEALTH_PARTITIONS_MAX, PartitionHealth};
+use flumen_wire::{PartitionDescription, PartitionState, TopicMetadata};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -30,8 +30,6 @@ pub struct PartitionViews {
     descriptions: BTreeMap<RaftGroupId, PartitionDescription>,
     gaps: BTreeMap<RaftGroupId, OffsetGaps>,
     reports: BTreeMap<RaftGroupId, PartitionHealth>,
-    /// The status of a served partition without a report.
-    unreported: PartitionStatus,
 }
 
 impl PartitionViews {
@@ -39,25 +37,15 @@ impl PartitionViews {
         let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
         let descriptions = client.describe(partitions())?;
         let mut reports = BTreeMap::new();
-        let mut unreported = PartitionStatus::Unknown;
-        if client.require(FEATURE_HEALTH).is_ok() {
-            for some in Vec::from_iter(partitions().map(|one| one.group)).chunks(HEALTH_PARTITIONS_MAX) {
-                let reply = client.call_node(&DescribeHealthRequest { raft_groups: some.to_vec() })?;
-                reports.extend(reply.partitions.into_iter().map(|one| (one.raft_group, one)));
-            }
-        } else if let Some(topic) = topics.first() {
-            // A standalone node lists no replicas, and cannot lack one.
-            let replicas = client.call_if_supported(&ReplicasRequest { topic: topic.name.clone() })?;
-            if replicas.is_some_and(|reply| reply.partitions.is_empty()) {
-                unreported = PartitionStatus::Healthy;
-            }
+        for some in Vec::from_iter(partitions().map(|one| one.group)).chunks(HEALTH_PARTITIONS_MAX) {
+            let reply = client.call_node(&DescribeHealthRequest { raft_groups: some.to_vec() })?;
+            reports.extend(reply.partitions.into_iter().map(|one| (one.raft_group, one)));
         }
-        Ok(PartitionViews { gaps: offset_gaps(client, &descriptions)?, descriptions, reports, unreported })
+        Ok(PartitionViews { gaps: offset_gaps(client, &descriptions)?, descriptions, reports })
     }
 
     pub fn of(&self, raft_group: RaftGroupId) -> PartitionView {
         let description = self.descriptions.get(&raft_group).filter(|one| one.error.is_none()).cloned();
-        // Leaders of every release describe this much.
         let described = match description.as_ref().map(|one| one.state) {
             None => PartitionStatus::Unavailable,
             Some(PartitionState::Damaged) => PartitionStatus::Corrupt,
@@ -70,7 +58,7 @@ impl PartitionViews {
         PartitionView {
             records: description.as_ref().map_or(0, |one| gaps.count(one.log_start..one.high_watermark)),
             description,
-            status: described.max(report.map_or(self.unreported, |one| one.status.clone().into())),
+            status: described.max(report.map_or(PartitionStatus::Unknown, |one| one.status.clone().into())),
             isr: report.map(|one| numbers(&one.isr)).filter(|isr| !isr.is_empty()),
             offline_replicas: report.map(|one| numbers(&one.offline)),
         }

@@ -26,15 +26,9 @@ pub(super) fn mismatches<'a>(shards: impl Iterator<Item = &'a Value>) -> Vec<Str
     let differences = nodes.flat_map(|(node, settings)| {
         let differing =
             settings.iter().filter(|(key, value)| expected.get(*key).is_some_and(|other| other != *value));
-        // Release 0.1.2 does not report its listeners, which all have the default.
-        let protocols = [settings, expected].map(|all| all.get("kafka_security").and_then(Value::as_str));
-        let differs_from_older =
-            matches!(protocols, [None, Some(named)] | [Some(named), None] if !named.is_empty());
-        differing.map(|(key, _)| key.as_str()).chain(differs_from_older.then_some("kafka_security")).map(
-            move |key| {
-                format!("{key} differs between nodes {first} and {node}: give all nodes the same value")
-            },
-        )
+        differing.map(move |(key, _)| {
+            format!("{key} differs between nodes {first} and {node}: give all nodes the same value")
+        })
     });
     differences.collect()
 }
@@ -61,7 +55,7 @@ pub(super) fn conflicting_listeners<'a>(shards: impl Iterator<Item = &'a Value>)
 }
 
 /// Clients of a listener see no leader for the partitions of a node that lacks it. Without `kafka_security`,
-/// that stays allowed, as in release 0.1.2.
+/// that stays allowed.
 pub(super) fn missing_listener(shards: &[&Value]) -> Option<String> {
     let protocols =
         shards.iter().filter_map(|shard| shard["security"]["settings"]["kafka_security"].as_str());

@@ -1,5 +1,5 @@
 //! A snapshot of a cluster, merged from the status that each node reports over the native protocol. Nothing
-//! is cached. Nodes of earlier releases contribute the keys that they report.
+//! is cached.
 
 use crate::credentials::is_denied;
 use crate::node_client::settings;
@@ -15,8 +15,6 @@ use std::time::Duration;
 
 /// A node that takes longer to accept a connection, or to respond, counts as unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Leaders of release 0.1.0 do not report their ISR. Their followers count as out of sync beyond this lag.
-const IN_FLIGHT_ENTRIES_MAX: u64 = 100;
 
 /// Connects to a shard of the node at a native address, with the caller's credentials.
 pub type Connect<'a> = dyn Fn(&str, Option<ShardId>, &Settings) -> Result<RawConnection> + Sync + 'a;
@@ -57,7 +55,7 @@ pub struct Cluster {
     pub mismatches: BTreeSet<String>,
     /// By reason: bytes whose deletion by retention is held back.
     pub(crate) retention_held_bytes: BTreeMap<String, u64>,
-    /// The id of the node that was contacted first, if its release reports it.
+    /// The id of the node that was contacted first.
     #[serde(skip)]
     pub(crate) contacted: Option<u64>,
 }
@@ -168,7 +166,7 @@ pub fn view(shards: &[Value]) -> &Value {
     shards.first().map_or(&Value::Null, |first| &first["cluster"]["whole"])
 }
 
-/// A node's id, if its release reports it.
+/// A node's id; `None` without a status.
 pub fn node_id(shards: &[Value]) -> Option<u64> {
     shards.first()?["node_id"].as_u64()
 }
@@ -236,9 +234,7 @@ impl Cluster {
             cluster.without_leader = named.find(|names| !names.is_empty()).unwrap_or_default();
         }
         cluster.retention_held_bytes = held_bytes(shards());
-        let available = shards().map(|shard| {
-            shard["cluster"]["available"].as_u64().unwrap_or_else(|| number(shard, "/cluster/leads"))
-        });
+        let available = shards().map(|shard| number(shard, "/cluster/available"));
         cluster.unavailable = cluster.partitions.saturating_sub(available.sum());
         // The metadata Raft group cannot record an outage in which it lost its own majority.
         let leaderless = cluster.nodes.iter().map(|node| total(&node.shards, "/cluster/leaderless")).max();
@@ -293,8 +289,7 @@ impl Cluster {
             let entries = number(behind, "/entries_max");
             node.behind += number(behind, "/replicas");
             node.entries_behind_max = node.entries_behind_max.max(entries);
-            node.out_of_sync +=
-                behind["out_of_sync"].as_u64().unwrap_or((entries > IN_FLIGHT_ENTRIES_MAX).into());
+            node.out_of_sync += number(behind, "/out_of_sync");
         }
     }
 }

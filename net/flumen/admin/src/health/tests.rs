@@ -149,23 +149,6 @@ fn an_address_that_leads_to_another_node_or_cluster_is_no_response() {
 }
 
 #[test]
-fn nodes_of_the_previous_release_are_judged_by_what_they_report() {
-    let previous = |key: &str, value: Value| {
-        results(&cluster(|all| {
-            for one in all.iter_mut() {
-                one.as_object_mut().unwrap().remove("node_id");
-                one["cluster"].as_object_mut().unwrap().remove("available");
-            }
-            all[1]["cluster"][key] = value;
-        }))
-    };
-    let lag = |entries: u64| json!([{ "node": 3, "replicas": 1, "entries_max": entries }]);
-    assert_eq!(previous("behind", lag(2)), (true, vec![1, 2, 3]));
-    assert_eq!(previous("behind", lag(5_000)), (false, vec![3]));
-    assert_eq!(previous("records_missing", 7.into()), (false, vec![2]));
-}
-
-#[test]
 fn a_nodes_lag_is_the_largest_that_any_leader_reports() {
     let cluster = cluster(|all| {
         all[0]["cluster"]["behind"] = behind(2, 0, 7);

@@ -145,24 +145,12 @@ impl Overview {
         let mut nodes = Vec::new();
         for node in &now.cluster.nodes {
             let interval = Interval::of(node.node, before, now).filter(|_| !node.shards.is_empty());
-            let error = if node.shards.is_empty() {
-                "does not respond"
-            } else {
-                "runs a release that does not report this"
-            };
             nodes.push(NodeRow {
-                error: interval.is_none().then_some(error),
+                error: interval.is_none().then_some("does not respond"),
                 ..node_row(node.node, interval.as_slice())
             });
             intervals.extend(interval);
         }
-        // A node of release 0.1.0 serves partitions without reporting its topics.
-        let responding = now.cluster.nodes.iter().filter(|node| !node.shards.is_empty()).count();
-        let unreported = if responding > intervals.len() {
-            PartitionStatus::Unknown
-        } else {
-            PartitionStatus::Unavailable
-        };
         let NodeRow { per_second, latency, .. } = node_row(0, &intervals);
         Overview {
             time_ms: now.time_ms,
@@ -170,7 +158,7 @@ impl Overview {
             per_second,
             latency,
             nodes,
-            topics: topics(&intervals, unreported),
+            topics: topics(&intervals),
             clients: clients(&intervals),
             settings: settings(&intervals),
         }
@@ -224,8 +212,8 @@ fn latency(intervals: &[Interval<'_>]) -> Latency {
     Latency { ack: of(|all| &all.ack), queueing, disk, followers, journal: of(|all| &all.journal), slowest }
 }
 
-/// `unreported` is the status of the partitions that no sample includes.
-fn topics(intervals: &[Interval<'_>], unreported: PartitionStatus) -> Vec<TopicRow> {
+/// A partition that no sample includes is unavailable.
+fn topics(intervals: &[Interval<'_>]) -> Vec<TopicRow> {
     let mut sums: BTreeMap<&String, (TopicActivity, i64)> = BTreeMap::new();
     for interval in intervals {
         for (before, now) in interval.shards() {
@@ -248,7 +236,7 @@ fn topics(intervals: &[Interval<'_>], unreported: PartitionStatus) -> Vec<TopicR
     }
     for (sum, _) in sums.values_mut() {
         sum.statuses.add_rest(PartitionStatus::Unknown, sum.available);
-        sum.statuses.add_rest(unreported, sum.partitions);
+        sum.statuses.add_rest(PartitionStatus::Unavailable, sum.partitions);
     }
     let mut rows = Vec::from_iter(sums.into_iter().map(|(name, (sum, growth))| TopicRow {
         name: name.clone(),

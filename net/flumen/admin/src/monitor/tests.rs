@@ -74,7 +74,10 @@ fn partitions_without_a_reported_status_are_not_healthy() {
         Overview::between(&now, &now).topics[0].status.name()
     };
     assert_eq!(status(r#"{"partitions":2,"available":2,"statuses":{"healthy":2}}"#), "healthy");
-    assert_eq!(status(r#"{"partitions":2,"available":2}"#), "unknown", "an earlier release");
-    assert_eq!(status(r#"{"partitions":1,"available":1,"statuses":{"new":1}}"#), "unknown", "a later one");
+    assert_eq!(
+        status(r#"{"partitions":1,"available":1,"statuses":{"new":1}}"#),
+        "unknown",
+        "a later release"
+    );
     assert_eq!(status(r#"{"partitions":2,"available":1,"statuses":{"healthy":1}}"#), "unavailable");
 }

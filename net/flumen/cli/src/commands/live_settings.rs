@@ -11,7 +11,7 @@ use flumen_client::Servers;
 use flumen_config::{advice_for_kafka_name, documented_key, with_unit};
 use flumen_model::node::live::LiveSetting;
 use flumen_model::{Code, Error, NodeId, Result};
-use flumen_wire::node::{ChangeSettingsRequest, FEATURE_OPERATIONS};
+use flumen_wire::node::ChangeSettingsRequest;
 use serde_json::json;
 
 pub(super) fn run(command: &ConfigCommand, servers: &Servers, output: OutputFormat) -> Result<()> {
@@ -28,7 +28,6 @@ pub(super) fn run(command: &ConfigCommand, servers: &Servers, output: OutputForm
     };
     let keys: Vec<String> = set.iter().map(|(key, _)| key).chain(&unset).cloned().collect();
     let mut node_client = NodeClient::connect(servers)?;
-    node_client.require(FEATURE_OPERATIONS)?;
     node_client.call_node(&ChangeSettingsRequest { node: node.map(NodeId), set, unset })?;
     let scope = node.map_or_else(|| "the cluster".to_owned(), |node| format!("node {node}"));
     output.print(&json!({ "keys": keys, "node": node }), |_| {

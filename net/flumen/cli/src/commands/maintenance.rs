@@ -8,7 +8,7 @@ use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::node::live::MAINTENANCE;
 use flumen_model::{Code, Error, NodeId, Result};
-use flumen_wire::node::{ChangeSettingsRequest, FEATURE_OPERATIONS};
+use flumen_wire::node::ChangeSettingsRequest;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,6 @@ pub(super) fn run(
         false => request.set.push((MAINTENANCE.to_owned(), true.to_string())),
     }
     let mut node_client = NodeClient::connect(servers)?;
-    node_client.require(FEATURE_OPERATIONS)?;
     node_client.call_node(&request)?;
     let state = match (ends, wait.no_wait) {
         (true, _) => "has left maintenance; its leaderships return gradually",

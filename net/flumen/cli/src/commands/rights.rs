@@ -18,7 +18,7 @@ use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::security::Operation::{self, *};
 use flumen_model::security::ResourceType;
 use flumen_model::{Error, Result};
-use flumen_wire::node::{CheckRightRequest, FEATURE_RIGHTS};
+use flumen_wire::node::CheckRightRequest;
 
 /// Fails if the user lacks a right, and notes if the output will be incomplete.
 pub(super) fn check(command: &Command, servers: &Servers) -> Result<()> {
@@ -51,8 +51,7 @@ pub(super) fn check(command: &Command, servers: &Servers) -> Result<()> {
     }
 }
 
-/// The rights of a connection's user. A node of an earlier release cannot report them, so every check passes
-/// there.
+/// The rights of a connection's user.
 pub struct Rights<'a>(pub &'a mut NodeClient);
 
 impl Rights<'_> {
@@ -91,7 +90,7 @@ impl Rights<'_> {
         name: Option<&str>,
         is_required: bool,
     ) -> Result<bool> {
-        if !credentials::security().is_enabled() || self.0.require(FEATURE_RIGHTS).is_err() {
+        if !credentials::security().is_enabled() {
             return Ok(true);
         }
         match self.0.call_on_first(&CheckRightRequest {

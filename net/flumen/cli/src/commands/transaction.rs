@@ -6,7 +6,7 @@ use crate::print::{OutputFormat, escape, units};
 use flumen_admin::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::node::transaction_report::TransactionSummary;
-use flumen_model::{Code, Error, PartitionNumber, Result};
+use flumen_model::{PartitionNumber, Result};
 use flumen_wire::node::{AbortTransactionRequest, DescribeTransactionRequest, ListTransactionsRequest};
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -61,11 +61,6 @@ struct Description {
 /// After an abort, prints the state that the id has now.
 pub(super) fn run(command: &TransactionCommand, servers: &Servers, output: OutputFormat) -> Result<()> {
     let mut node_client = NodeClient::connect(servers)?;
-    if !node_client.supports_transactions()? {
-        let message =
-            format!("the node at {} does not support transactions; upgrade it", node_client.server());
-        return Err(Error::new(Code::Unsupported, message));
-    }
     match command {
         TransactionCommand::List { open } => {
             output.print(&list(&mut node_client, *open)?, |list| table(&list.transactions))

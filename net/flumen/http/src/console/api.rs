@@ -169,10 +169,7 @@ impl Api<'_> {
         self.with_topic(name, |client, topic| {
             let tiering = flumen_admin::tiering::reports(client, &topic)?;
             let views = PartitionViews::fetch(client, std::slice::from_ref(&topic))?;
-            let replicas = client
-                .call_if_supported(&ReplicasRequest { topic: topic.name })?
-                .map(|reply| reply.partitions)
-                .unwrap_or_default();
+            let replicas = client.call_node(&ReplicasRequest { topic: topic.name })?.partitions;
             let partitions = topic.partitions.iter().enumerate().map(|(number, partition)| {
                 let view = views.of(partition.group);
                 let placed = replicas.get(number);

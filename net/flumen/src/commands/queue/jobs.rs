@@ -7,7 +7,7 @@ use flumen_cli::print::table::{Align, Table};
 use flumen_cli::print::{OutputFormat, note, units};
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, UnixMillis};
 use flumen_wire::TopicMetadata;
-use flumen_wire::node::{FEATURE_WORKERS, ReleaseJobsRequest, ScanJobsRequest};
+use flumen_wire::node::{ReleaseJobsRequest, ScanJobsRequest};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -147,7 +147,6 @@ pub(super) fn release(
     client: &mut NodeClient,
     output: OutputFormat,
 ) -> Result<()> {
-    client.require(FEATURE_WORKERS)?;
     let topic = client.topic(name)?;
     let mut done = Release { name, released: 0 };
     let result = topic.partitions.iter().try_for_each(|partition| {

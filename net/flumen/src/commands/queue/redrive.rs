@@ -10,7 +10,7 @@
 use bytes::Bytes;
 use flumen_access::Resource;
 use flumen_admin::groups::offset_gaps;
-use flumen_admin::node_client::{NodeClient, connect, connect_for, now, settings};
+use flumen_admin::node_client::{NodeClient, connect, connect_latest, now, settings};
 use flumen_cli::commands::Rights;
 use flumen_cli::print::{self, OutputFormat, units};
 use flumen_client::Servers;
@@ -25,7 +25,7 @@ use flumen_model::records::{self, Record};
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Kind, Offset, ProducerId, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_wire::{
-    Acks, CommitOffsetsRequest, DeleteSubscriptionRequest, FetchOffsetsRequest, FetchRequest, FrameKind,
+    Acks, CommitOffsetsRequest, DeleteSubscriptionRequest, FetchOffsetsRequest, FetchRequest,
     InitProducerRequest, OffsetCommit, OffsetOf, PartitionMetadata, PingRequest, ReadersRequest,
     TopicMetadata, TrimRequest,
 };
@@ -115,7 +115,7 @@ impl Redrive {
                 .map(|operation| (operation, Resource::Group(&subscription))),
         )?;
         let lock = retrying(|| {
-            let mut lock = connect_for(FrameKind::Readers, node_client.server(), &settings())?;
+            let mut lock = connect_latest(node_client.server(), &settings())?;
             if lock.call(&ReadersRequest { subscription: subscription.clone(), is_reader: true })?.readers > 0
             {
                 let message = format!("another redrive of {} is running; wait for it to finish", queue.name);

@@ -56,11 +56,7 @@ pub(super) async fn consumer_settings<B: IoBackend>(
     context: &RequestContext<B>,
     group: Option<&str>,
 ) -> Result<Vec<(String, ConsumerSettings)>> {
-    match context.router().call_coordinator(ListGroupSettings { group: group.map(str::to_owned) }).await {
-        // A coordinator of an older release stores none.
-        Err(error) if error.code == Code::Unsupported => Ok(Vec::new()),
-        listed => listed,
-    }
+    context.router().call_coordinator(ListGroupSettings { group: group.map(str::to_owned) }).await
 }
 
 async fn consumer_settings_of<B: IoBackend>(

@@ -7,7 +7,7 @@ use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
 use flumen_kafka::source::{MIRROR_FINISHED, MIRROR_ORIGIN, MIRROR_USERS};
 use flumen_model::node::topic::{SettingType, Source};
-use flumen_model::{Code, Offset, Result};
+use flumen_model::{Offset, Result};
 use flumen_rpc::mirror::ReadFinishedJobs;
 use std::time::Duration;
 
@@ -62,13 +62,7 @@ pub(super) async fn finished_jobs<B: IoBackend>(
     key: &str,
     request: ReadFinishedJobs,
 ) -> Result<Vec<ConfigEntry>> {
-    match context
-        .router()
-        .call_known_leader(&context.view(), request.raft_group, request, LEADER_TIMEOUT)
-        .await
-    {
-        // The leader runs an earlier release, which does not know the key.
-        Err(error) if error.code == Code::Unsupported => Ok(Vec::new()),
-        page => Ok(vec![entry(key, page?.to_text())]),
-    }
+    let view = context.view();
+    let page = context.router().call_known_leader(&view, request.raft_group, request, LEADER_TIMEOUT).await?;
+    Ok(vec![entry(key, page.to_text())])
 }

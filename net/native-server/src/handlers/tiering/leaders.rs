@@ -6,7 +6,7 @@ use flumen_engine::metadata::{MetadataView, Topic};
 use flumen_engine::tiering::api::{PartitionResult, Task, TaskResult, TierReport};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_model::{Code, Error, RaftGroupId, Result};
+use flumen_model::{Error, RaftGroupId, Result};
 use flumen_rpc::Request;
 use flumen_rpc::tiering::{DescribeTiers, RunTierTask};
 use std::collections::BTreeMap;
@@ -80,12 +80,6 @@ pub(super) async fn run<B: IoBackend>(
     all.map(|(topic, partition)| {
         let (done, result) = match responses.remove(&partition.raft_group) {
             Some(Ok(result)) => (result.is_some(), result.unwrap_or_default()),
-            Some(Err(error)) if error.code == Code::Unsupported => {
-                return Err(Error::new(
-                    error.code,
-                    "a leader runs a release before 0.1.3; upgrade all nodes first",
-                ));
-            }
             _ => (
                 false,
                 TaskResult {

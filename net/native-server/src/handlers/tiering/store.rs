@@ -8,7 +8,7 @@ use flumen_engine::tiered::{ClaimState, StoreClaim};
 use flumen_engine::tiering::api::{NodeStatus, PartitionResult, Task};
 use flumen_engine::tiering::claim_problem;
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, Result};
+use flumen_model::Result;
 use flumen_rpc::tiering::CheckStore;
 use std::time::Duration;
 
@@ -36,11 +36,7 @@ pub(super) async fn set<B: IoBackend>(
     let client = context.shard.jobs().tiering.client(&url, marker);
     let needs_marker = used.is_none() || client.lacks_marker().await;
     if used.is_some_and(|old| needs_marker || old.url != url) && !accepts_loss {
-        match check_contents(context, &url, needs_marker).await {
-            // The options can change during an upgrade too.
-            Err(error) if error.code == Code::Unsupported && !needs_marker && !has_moved => {}
-            result => result?,
-        }
+        check_contents(context, &url, needs_marker).await?;
     }
     let checked = async {
         if needs_marker {
@@ -64,8 +60,7 @@ pub(super) async fn set<B: IoBackend>(
     context.access.audit("set object store", &url);
     commit(context, command).await?;
     if used.is_none() && context.shard.view().store_claim().is_none() {
-        // Beside a node of release 0.1.2, the claim comes with `flumen cluster finalize`, and the status says
-        // so.
+        // If this fails, the status says that the store has no claim.
         let _ = change_claim(context, StoreClaim::clone).await;
     }
     if used.is_some() {
@@ -158,15 +153,7 @@ async fn change_claim<B: IoBackend>(
         .view()
         .tiering()
         .ok_or_else(|| refusal("no object store is set; run `flumen tiering set URL`"))?;
-    commit(context, Command::Tiering(TieringChange::Claim(change(&claim(context))))).await.map_err(
-        |error| match error.code {
-            Code::Unsupported => Error::new(
-                error.code,
-                format!("upgrade all nodes first; the controller reports: {}", error.message),
-            ),
-            _ => error,
-        },
-    )?;
+    commit(context, Command::Tiering(TieringChange::Claim(change(&claim(context))))).await?;
     Ok(claim(context))
 }
 

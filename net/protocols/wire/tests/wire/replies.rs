@@ -112,7 +112,7 @@ fn invalid_values_are_rejected() {
 
 #[test]
 fn a_kind_that_is_not_a_request_is_unsupported() {
-    for kind in [0, 99, 0x4001, 0x4002, 0x4003, 0x8001, 0xffff] {
+    for kind in [0, 57, 58, 99, 0x4001, 0x4002, 0x4003, 0x8001, 0xffff] {
         assert_eq!(AnyRequest::decode(kind, &Bytes::new()).unwrap_err().code, Code::Unsupported, "{kind:#x}");
     }
 }

@@ -76,8 +76,6 @@ pub(crate) const BODIES: &[(FrameKind, &str, &str)] = &[
          01000000 01000000 74 04000000 01000000 01000000 67 00000000",
     ),
     (FrameKind::AbortTransaction, "01000000 78", "0000"),
-    (FrameKind::HoldMarkers, "0900000000000000", "0000 0600000000000000"),
-    (FrameKind::ReleaseMarkers, "0600000000000000", "0000 01"),
     (FrameKind::Activity, "02000000", "0000 05000000 02000000 7b7d"),
     (FrameKind::ChangeSettings, "03000000 01000000 01000000 6b 01000000 76 01000000 01000000 75", "0000"),
     (
@@ -296,8 +294,6 @@ fn transactions_are_golden() {
         DescribeTransactionReply { summary, partitions, groups: vec!["g".into()], unmarked: Vec::new() },
     );
     check(AbortTransactionRequest { id: id() }, Empty);
-    check(HoldMarkersRequest { timeout_ms: 9 }, HoldMarkersReply { token: 6 });
-    check(ReleaseMarkersRequest { token: 6 }, ReleaseMarkersReply { has_lasted: true });
 }
 
 #[test]

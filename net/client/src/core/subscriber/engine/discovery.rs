@@ -1,14 +1,9 @@
-//! Periodic checks of a subscriber: partitions that were added to its topics, and gaps that an older node
-//! does not report.
+//! The periodic check of a subscriber for partitions that were added to its topics.
 
 use super::{PartId, SubscriberEngine};
-use crate::core::calls::{CallId, OnLoss, Route};
 use crate::core::moment::Moment;
 use crate::core::routes::Topic;
-use crate::core::subscriber::part::Phase;
-use bytes::Bytes;
-use flumen_model::{PartitionNumber, Result, TopicId};
-use flumen_wire::{ListOffsetsRequest, OffsetOf, decode_reply};
+use flumen_model::{PartitionNumber, TopicId};
 use std::time::Duration;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
@@ -39,7 +34,6 @@ impl SubscriberEngine {
         if now >= *self.refresh_at.get_or_insert(now.plus(REFRESH_INTERVAL)) {
             self.refresh_at = Some(now.plus(REFRESH_INTERVAL));
             self.session.routes().invalidate();
-            (0..self.parts.len()).for_each(|id| self.poll_log_start(id, now));
         }
     }
 
@@ -77,36 +71,5 @@ impl SubscriberEngine {
             || committed_offsets.is_some_and(|committed_offsets| {
                 topic.partitions.iter().any(|raft_group| committed_offsets.contains_key(raft_group))
             })
-    }
-
-    /// Asks a node that sends no Skip frames for the log start, if the partition waits for records below the
-    /// high watermark.
-    fn poll_log_start(&mut self, id: PartId, now: Moment) {
-        let part = &self.parts[id];
-        let (Phase::Live { place, handle }, Some((_, raft_group))) = (part.phase, part.route) else { return };
-        if part.fetch_offset >= part.high_watermark
-            || self.has_unread(id)
-            || self.session.reports_gaps(place)
-            || self.log_start_calls.values().any(|polled| *polled == handle)
-        {
-            return;
-        }
-        let route = Route::Leader { topic: part.topic.to_string(), raft_group };
-        let call = self.session.call(
-            ListOffsetsRequest { group: raft_group, of: OffsetOf::Earliest },
-            route,
-            OnLoss::Retry,
-            now,
-        );
-        self.log_start_calls.insert(call, handle);
-    }
-
-    /// Takes the response to a call if it is a log start. After an error, the next refresh polls again.
-    pub(super) fn take_log_start(&mut self, call: CallId, result: &Result<Bytes>) {
-        if let (Some(handle), Ok(body)) = (self.log_start_calls.remove(&call), result)
-            && let Ok(Some(log_start)) = decode_reply::<ListOffsetsRequest>(body).map(|reply| reply.offset)
-        {
-            self.skip(handle, log_start);
-        }
     }
 }

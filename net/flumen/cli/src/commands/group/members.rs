@@ -5,7 +5,7 @@ use crate::print::{self, escape};
 use flumen_admin::node_client::NodeClient;
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::{Code, Result};
-use flumen_wire::node::{DescribeMembersRequest, FEATURE_MEMBERS, GroupMember};
+use flumen_wire::node::{DescribeMembersRequest, GroupMember};
 use serde::Serialize;
 
 /// The default stands for a node that does not describe members.
@@ -37,13 +37,10 @@ struct TopicAssignment {
 
 impl Membership {
     pub(super) fn fetch(node_client: &mut NodeClient, group: &str) -> Result<Membership> {
-        if node_client.require(FEATURE_MEMBERS).is_err() {
-            return Ok(Membership::default());
-        }
         let reply = match node_client.call_node(&DescribeMembersRequest { group: group.to_owned() }) {
             Ok(reply) => reply,
-            // The group has just been deleted, or its coordinator runs an older release.
-            Err(error) if matches!(error.code, Code::UnknownGroup | Code::Unsupported) => {
+            // The group has just been deleted.
+            Err(error) if error.code == Code::UnknownGroup => {
                 return Ok(Membership::default());
             }
             Err(error) => return Err(error),

@@ -15,8 +15,6 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Without a terminal, the progress is a line at this interval.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
-const OLD_CONTROLLER: &str =
-    "deleted records, compacted keys, replicas and ACLs, because the controller is older than release 0.1.4";
 
 #[derive(Default, Serialize)]
 struct Summary {
@@ -73,9 +71,6 @@ pub(super) fn run(connect: Connect, name: &str, topics: &[String], output: Outpu
             Operation::Verify { name: name.to_owned(), topics: topics.to_vec(), from: from.clone() };
         let step = run_step(&mut client, connect, &operation, from.is_some())
             .inspect_err(|_| bar.finish_and_clear())?;
-        if from.is_none() && !step.lists_not_compared {
-            summary.not_compared.push(OLD_CONTROLLER.to_owned());
-        }
         summary.partitions = step.partitions;
         from = step.next;
         summary.records += step.records;

@@ -10,7 +10,7 @@ use flumen_client::blocking::RawConnection;
 use flumen_client::{Security, Settings};
 use flumen_model::security::SecurityMode;
 use flumen_model::{Code, Error, NodeId, Result, ShardId, UnixMillis};
-use flumen_wire::node::{FEATURE_SECURITY, SecurityStatusReply, SecurityStatusRequest};
+use flumen_wire::node::{SecurityStatusReply, SecurityStatusRequest};
 use flumen_wire::{HelloReply, StatusRequest};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -83,23 +83,18 @@ impl Report {
             }
         });
         let shard = status::of_shard(node_client, ShardId(0))?;
-        report.add(first.node, node_client.server(), Ok(Some((first, shard))));
+        report.add(first.node, node_client.server(), Ok((first, shard)));
         report.nodes.sort_by_key(|row| row.node);
         report.clients.sort_by_key(|row| (!row.connected, row.node));
         Ok(report)
     }
 
-    /// Adds a node's security status with that of its first shard; `None` if its release has no security.
-    fn add(
-        &mut self,
-        NodeId(node): NodeId,
-        address: &str,
-        status: Result<Option<(SecurityStatusReply, Value)>>,
-    ) {
+    /// Adds a node's security status with that of its first shard.
+    fn add(&mut self, NodeId(node): NodeId, address: &str, status: Result<(SecurityStatusReply, Value)>) {
         let row = NodeRow { node, address: address.to_owned(), ..NodeRow::default() };
         self.nodes.push(match status {
             Err(error) => NodeRow { error: Some(error.message), ..row },
-            Ok(Some((status, shard))) if status.is_secured => {
+            Ok((status, shard)) if status.is_secured => {
                 let text = |key| shard["security"][key].as_str().map(str::to_owned);
                 self.clients.extend(status.observed.into_iter().map(|client| ClientRow {
                     node,
@@ -214,28 +209,25 @@ impl Report {
 
 /// A node without `--security` cannot complete a TLS handshake or a login, so after a failure it is polled
 /// again without credentials.
-fn poll(node: NodeId, address: &str, cluster: &HelloReply) -> Result<Option<(SecurityStatusReply, Value)>> {
+fn poll(node: NodeId, address: &str, cluster: &HelloReply) -> Result<(SecurityStatusReply, Value)> {
     if address.is_empty() {
         return Err(Error::new(Code::NotReady, "the node has not announced its address yet"));
     }
     let settings = Settings { connect_timeout: NODE_TIMEOUT, request_timeout: NODE_TIMEOUT, ..settings() };
     let request = |security: &Security| {
         let mut connection = RawConnection::connect_secure(address, None, &settings, security)?;
-        let has_security = connection.hello().features & FEATURE_SECURITY != 0;
-        let status = has_security.then(|| connection.call(&SecurityStatusRequest {})).transpose()?;
-        if connection.hello().node != cluster.node
-            || status.as_ref().is_some_and(|status| status.node != node)
-        {
+        let status = connection.call(&SecurityStatusRequest {})?;
+        if connection.hello().node != cluster.node || status.node != node {
             return Err(Error::new(
                 Code::Closed,
                 "another node responds at this address; check what it advertises",
             ));
         }
         let shard = status::parse(ShardId(0), &connection.call(&StatusRequest {})?.json)?;
-        Ok(status.map(|status| (status, shard)))
+        Ok((status, shard))
     };
     request(&credentials::security()).or_else(|error| match request(&Security::plaintext()) {
-        Ok(status) if status.as_ref().is_none_or(|(status, _)| !status.is_secured) => Ok(status),
+        Ok((status, shard)) if !status.is_secured => Ok((status, shard)),
         _ => Err(error),
     })
 }

@@ -64,15 +64,12 @@ fn create(
     args: &CreateTopic,
     request: &CreateTopicRequest,
 ) -> Result<CreateResult> {
-    let by_default = match args.partitions {
-        Some(_) => None,
-        None => node_client.call_if_supported(&CreateTopicRequest { partitions: 0, ..request.clone() })?,
-    };
-    let (id, partitions) = match by_default {
-        Some(reply) => {
-            (reply.id, visible(node_client, &args.name)?.map(|topic| topic.partitions.len() as u32))
+    let (id, partitions) = match args.partitions {
+        Some(_) => (node_client.call(request)?.id, Some(request.partitions)),
+        None => {
+            let id = node_client.call_node(&CreateTopicRequest { partitions: 0, ..request.clone() })?.id;
+            (id, visible(node_client, &args.name)?.map(|topic| topic.partitions.len() as u32))
         }
-        None => (node_client.call(request)?.id, Some(request.partitions)),
     };
     let queue = request.settings.iter().rfind(|(key, _)| key == "queue");
     if queue.is_none_or(|(_, value)| value != "true") {

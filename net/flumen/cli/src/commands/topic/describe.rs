@@ -115,10 +115,7 @@ fn batch_bytes_max(node_client: &mut NodeClient) -> Option<String> {
 
 fn details(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<TopicDetails> {
     let views = PartitionViews::fetch(node_client, std::slice::from_ref(topic))?;
-    let placement = node_client
-        .call_if_supported(&ReplicasRequest { topic: topic.name.clone() })?
-        .map(|reply| reply.partitions)
-        .unwrap_or_default();
+    let placement = node_client.call_node(&ReplicasRequest { topic: topic.name.clone() })?.partitions;
     let mut partitions = Vec::with_capacity(topic.partitions.len());
     for (number, partition) in topic.partitions.iter().enumerate() {
         let mut shown = Partition::of(number as u32, partition, views.of(partition.group));

@@ -24,8 +24,7 @@ impl Nodes {
         let response = async {
             let raw = RawClient::connect_to(&self.backend, self.machine(node).address(NATIVE)).await.ok()?;
             let mut opening = BytesMut::new();
-            let mut hello = HelloRequest::following(RECOVERY_CLIENT_ID, None);
-            hello.features |= flumen_wire::node::FEATURE_TERM_IDS;
+            let hello = HelloRequest::following(RECOVERY_CLIENT_ID, None);
             encode_opening(0, &hello, &mut opening).unwrap();
             encode_request(1, asked, &mut opening).unwrap();
             raw.send(opening).await.ok()?;

@@ -105,7 +105,7 @@ async fn lookup(fixture: &Fixture, time: i64) -> (i64, i64) {
     (part.offset, part.timestamp)
 }
 
-/// A connection to the partition's shard. Like a client of release 0.1.0, it requests no features.
+/// A connection to the partition's shard. It requests no features.
 async fn native(fixture: &Fixture) -> (Rc<NativeClient>, RaftGroupId) {
     let request = MetadataRequest { topics: vec![TOPIC.to_owned()] };
     let topics = NativeClient::connect(&fixture.backend, 0).await.call(&request).await.unwrap().topics;

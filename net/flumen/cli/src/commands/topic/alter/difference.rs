@@ -53,8 +53,7 @@ impl Difference {
     /// Call it before the change.
     pub(super) fn of_replicas(node_client: &mut NodeClient, before: &Snapshot, count: i16) -> Difference {
         let old = before.topic.as_ref().and_then(|topic| {
-            let reply =
-                node_client.call_if_supported(&ReplicasRequest { topic: topic.name.clone() }).ok()??;
+            let reply = node_client.call_node(&ReplicasRequest { topic: topic.name.clone() }).ok()?;
             // A standalone node lists no replicas.
             Some(reply.partitions.iter().map(|one| one.wanted.len()).max().unwrap_or(1).to_string())
         });

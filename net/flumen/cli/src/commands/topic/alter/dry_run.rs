@@ -12,7 +12,7 @@ use flumen_admin::tiering;
 use flumen_engine::tiering::api::TierReport;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, Result, UnixMillis};
-use flumen_wire::node::{FEATURE_RETENTION_PREVIEW, PreviewRetentionRequest};
+use flumen_wire::node::PreviewRetentionRequest;
 use flumen_wire::{OffsetOf, PartitionMetadata, TopicMetadata};
 use serde::Serialize;
 
@@ -155,9 +155,6 @@ fn start_at_size(
     partition: &PartitionMetadata,
     limit: u64,
 ) -> Result<Option<u64>> {
-    if node_client.require(FEATURE_RETENTION_PREVIEW).is_err() {
-        return Ok(None);
-    }
     let request = PreviewRetentionRequest { raft_groups: vec![partition.group], retention_bytes: limit };
     Ok(node_client.call_node(&request)?.partitions.first().map(|(_, start)| start.0))
 }

@@ -217,8 +217,6 @@ fn cases(kind: K, group: RaftGroupId, queue: RaftGroupId) -> Vec<Case> {
         K::HoldRecords => {
             vec![(R::HoldRecords(node::HoldRecordsRequest { run: 1, partitions: Vec::new() }), None)]
         }
-        K::HoldMarkers => vec![(R::HoldMarkers(node::HoldMarkersRequest { timeout_ms: 1 }), None)],
-        K::ReleaseMarkers => vec![(R::ReleaseMarkers(node::ReleaseMarkersRequest { token: 1 }), None)],
         K::Activity => on_cluster(R::Activity(node::ActivityRequest { from: 0 }), Describe),
         K::ChangeSettings => on_cluster(
             R::ChangeSettings(node::ChangeSettingsRequest {
