@@ -7,15 +7,14 @@ use std::path::Path;
 
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// The text of a file without a byte order mark, or the cause of the failure.
+/// The text of a file, or the cause of the failure.
 pub(super) fn text(path: &Path) -> std::result::Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.map_err(|error| format!("{error}; check the path and its permissions"))? as u64 > FILE_BYTES_MAX {
         return Err(format!("it has more than {FILE_BYTES_MAX} bytes; check the path"));
     }
-    let text = String::from_utf8(bytes).map_err(|_| "it is not UTF-8 text; save it as UTF-8".to_owned())?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    flumen_model::text::decode(&bytes).map(String::from).map_err(|invalid| invalid.to_string())
 }
 
 /// A password. Spaces are part of it, and the line break and blank lines after it are not.
@@ -60,6 +59,7 @@ mod tests {
         {
             assert_eq!(read(saved.as_bytes(), password).unwrap(), " pä ss ");
         }
+        assert_eq!(read(b"\xff\xfep\0\r\0\n\0", password).unwrap(), "p");
         assert_eq!(read(b" a.b.c \r\n", token).unwrap(), "a.b.c");
     }
 
@@ -68,7 +68,7 @@ mod tests {
         for (saved, cause) in [
             (&b"\n"[..], "empty"),
             (b"hunter2\nhunter3\n", "several lines"),
-            (b"\xff\xfeh\0u\0n\0", "UTF-8"),
+            (b"hunter\xe9", "UTF-8"),
             (&b"hunter2 ".repeat(10_000), "more than"),
         ] {
             let message = read(saved, password).unwrap_err().message;

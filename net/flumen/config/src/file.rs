@@ -39,22 +39,9 @@ pub(super) fn read(path: &Path) -> Result<String> {
             format!("failed to read the configuration file {name}: {error}; check --config"),
         )
     })?;
-    text(&name, &bytes).map(str::to_owned)
-}
-
-/// Decodes the file as UTF-8. The error names the likely encoding.
-pub(super) fn text<'a>(file: &str, bytes: &'a [u8]) -> Result<&'a str> {
-    let what = match (bytes, std::str::from_utf8(bytes)) {
-        ([0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, _, 0, ..] | [0, _, 0, _, ..], _) => {
-            "the file is UTF-16".to_owned()
-        }
-        (_, Ok(text)) => return Ok(text),
-        (_, Err(error)) => {
-            let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-            format!("line {line} is not valid UTF-8 (it may be Latin-1 or a Windows code page)")
-        }
-    };
-    Err(Error::new(Code::InvalidSetting, format!("{file}: {what}; save it as UTF-8")))
+    flumen_model::text::decode(&bytes)
+        .map(String::from)
+        .map_err(|invalid| Error::new(Code::InvalidSetting, format!("{name}: {invalid}")))
 }
 
 /// Finds a hard-to-see character, as pasted from a web page or word processor, on the line of a syntax error.

@@ -84,7 +84,8 @@ impl Import {
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err("it is larger than 1 MiB; pass a broker's server.properties".to_owned());
         }
-        let properties = properties::parse(&properties::decode(bytes))
+        let text = flumen_model::text::decode(bytes).map_err(|invalid| invalid.to_string())?;
+        let properties = properties::parse(&text)
             .map_err(|line| format!("line {line} has an invalid \\u escape; write a backslash as \\\\"))?;
         if properties.keys().all(|name| lookup(name).is_none()) {
             return Err("it has no broker setting; pass a broker's server.properties".to_owned());
@@ -173,7 +174,7 @@ impl Draft {
             },
             Equivalent::Login(key) => {
                 let before = self.values.get(key).cloned();
-                if let Err(cause) = self.set(key, value.strip_prefix("file://").unwrap_or(value)) {
+                if let Err(cause) = self.set(key, value.trim_prefix("file://")) {
                     self.note(NoteKind::Security, name, &cause);
                 } else if before.is_some_and(|before| before != self.values[key]) {
                     self.note(NoteKind::Security, name, &format!("{key} has one value for all listeners"));

@@ -1,9 +1,12 @@
 //! Line input for `flumen produce`: reading lines of bounded length, and splitting off a key. Only the line
 //! feed is removed, unless the line is passed to `as_text`.
 
+mod utf16;
+
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
 use std::io::{self, BufRead, Read};
+pub(crate) use utf16::Utf16Converter;
 
 /// The maximum batch size, which also bounds a record and thus a line.
 const LINE_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX;
@@ -66,28 +69,9 @@ impl<R: BufRead> Lines<R> {
         Ok(Some(&self.line))
     }
 
-    /// Rejects UTF-16 input by its first bytes, which may extend beyond a short first line. Without a byte
-    /// order mark, every second byte is zero.
-    pub(crate) fn refuse_utf_16(&mut self) -> Result<()> {
-        // A read error recurs when the first line is read.
-        let head = self.reader.fill_buf().unwrap_or_default();
-        let head = &head[..head.len().min(6)];
-        let are_all = |is_so: fn(&[u8]) -> bool| head.len() >= 4 && head.chunks(2).all(is_so);
-        if matches!(head, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
-            || are_all(|pair| matches!(pair, [1..=255, 0]))
-            || are_all(|pair| matches!(pair, [0, 1..=255]))
-        {
-            let message = format!(
-                "{} is UTF-16; convert it (iconv -f UTF-16 -t UTF-8), or keep its bytes with --raw",
-                self.name
-            );
-            return Err(Error::new(Code::InvalidRequest, message));
-        }
-        Ok(())
-    }
-
     /// A note if the input begins with the magic number of a compressed file.
     pub(crate) fn compression_note(&mut self) -> Option<String> {
+        // A read error recurs when the first line is read.
         let (format, command) = match self.reader.fill_buf().unwrap_or_default() {
             [0x1f, 0x8b, 0x08, ..] => ("gzip", "zcat"),
             [0x28, 0xb5, 0x2f, 0xfd, ..] => ("zstd", "zstdcat"),
@@ -123,7 +107,8 @@ impl<R: BufRead> Lines<R> {
     }
 
     fn failed(&self, error: &io::Error) -> Error {
-        Error::new(Code::InvalidRequest, format!("failed to read {}: {error}", self.name))
+        let after = if self.number == 0 { String::new() } else { format!(" after line {}", self.number) };
+        Error::new(Code::InvalidRequest, format!("failed to read {}{after}: {error}", self.name))
     }
 }
 

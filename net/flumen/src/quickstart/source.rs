@@ -1,10 +1,10 @@
 //! The text that the quickstart produces: the given file, otherwise a world-readable system log, otherwise
 //! machine information from `/proc`. It never picks an authentication log, or one that may name a user.
 
-use crate::commands::lines::Lines;
+use crate::commands::lines::{Lines, Utf16Converter};
 use flumen_model::{Code, Error, Result};
 use std::fs::File;
-use std::io::{BufReader, Read};
+use std::io::Read;
 use std::ops::Range;
 use std::path::Path;
 
@@ -143,7 +143,7 @@ fn read_bounded(path: &Path, text: &mut Vec<u8>) -> std::io::Result<bool> {
         return Err(std::io::Error::other("not a regular file"));
     }
     let left = TEXT_BYTES_MAX.saturating_sub(text.len() as u64);
-    BufReader::new(File::open(path)?).take(left + 1).read_to_end(text)?;
+    Utf16Converter::new(File::open(path)?).take(left + 1).read_to_end(text)?;
     let truncated = text.len() as u64 > TEXT_BYTES_MAX;
     text.truncate(TEXT_BYTES_MAX as usize);
     Ok(truncated)
@@ -178,6 +178,14 @@ mod tests {
         assert_eq!((source.len(), source.truncated), (4, false));
         let lines: Vec<&[u8]> = (0..6).map(|number| source.line(number)).collect();
         assert_eq!(lines, [&b"one"[..], b"", b"three\r", b"\xfffour", b"one", b""]);
+    }
+
+    #[test]
+    fn a_file_with_a_utf_16_mark_is_converted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, b"\xff\xfe\x0a\x4e\n\0").unwrap();
+        let source = Source::choose(Some(file.path())).unwrap();
+        assert_eq!((source.len(), source.line(0)), (1, "上".as_bytes()));
     }
 
     #[test]

@@ -128,7 +128,7 @@ impl Buckets {
         let read = std::fs::File::open(&path)
             .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut bytes))
             .map_err(cause);
-        let key = read.and_then(|_| credentials::parse_file(&String::from_utf8_lossy(&bytes), &profile));
+        let key = read.and_then(|_| credentials::parse_file(&bytes, &profile));
         key.map(Source::Key)
             .map_err(|why| format!("failed to read the credentials in {}: {why}", path.display()))
     }

@@ -82,10 +82,11 @@ pub(crate) fn choose(
 }
 
 /// Reads a profile of an AWS credentials file, or a file of variables.
-pub(crate) fn parse_file(text: &str, profile: &str) -> Result<Key> {
+pub(crate) fn parse_file(bytes: &[u8], profile: &str) -> Result<Key> {
+    let text = flumen_model::text::decode(bytes).map_err(|invalid| invalid.to_string())?;
     let mut is_selected = true;
     let mut values = BTreeMap::new();
-    for line in text.trim_start_matches('\u{feff}').split(['\r', '\n']).map(str::trim) {
+    for line in text.split(['\r', '\n']).map(str::trim) {
         if let Some((section, _)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
             is_selected = section.trim().trim_start_matches("profile ") == profile;
         } else if let Some((name, value)) =
@@ -165,10 +166,10 @@ mod tests {
             "export AWS_ACCESS_KEY_ID='a'\n#AWS_ACCESS_KEY_ID=old\nAWS_SECRET_ACCESS_KEY=\"b=\"\nAWS_SESSION_TOKEN=\n",
         ] {
             assert_eq!(
-                parse_file(text, "default"),
+                parse_file(text.as_bytes(), "default"),
                 Ok(Key { id: "a".into(), secret: "b=".into(), token: None })
             );
         }
-        assert!(parse_file("[other]\naws_access_key_id=a\naws_secret_access_key=b", "default").is_err());
+        assert!(parse_file(b"[other]\naws_access_key_id=a\naws_secret_access_key=b", "default").is_err());
     }
 }

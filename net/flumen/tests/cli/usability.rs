@@ -11,21 +11,32 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[test]
-fn a_windows_file_loses_its_bom_and_crs_with_one_note_and_utf_16_is_refused() {
+fn a_windows_file_loses_its_bom_and_crs_with_one_note() {
     let (_directory, node) = node();
     node.ok(&words("topics create t"));
     let written = node
         .feed(&words(r"produce t --file - -K \t -k none -H a=b -Z"), b"\xef\xbb\xbfk\tv\r\nl\t\r\nx\ry\r\n");
     assert_output(&written, 0, "line 1 had a byte order mark and a carriage return removed");
     assert_eq!(output_text(&written).matches("removed").count(), 1);
-    for wide in [&b"\xff\xfea\0\n\0"[..], b"a\0b\0c\0\n\0", b"a\0\n\0", b"\0a\0\n\0b", b"\n\0a\0"] {
-        assert_output(&node.feed(&words("produce t"), wide), 64, "UTF-16");
-    }
     assert_eq!(
         node.ok(&words(r"consume t --from-beginning -e -f %t%p%o\t%k|%v|%h%%\n")),
         "t00\tk|v|a=b%\nt01\tl||a=b%\nt02\tnone|x\ry|a=b%\n"
     );
     assert!(node.json(&words("consume t -o 1 -n 1"))["value"].is_null());
+}
+
+#[test]
+fn only_input_with_a_utf_16_mark_is_converted_unless_it_is_raw() {
+    let (_directory, node) = node();
+    node.ok(&words("topics create t"));
+    let marked = b"\xff\xfe\x0a\x4e\r\0\n\0";
+    assert_output(&node.feed(&words("produce t"), marked), 0, "1 record");
+    assert_output(&node.feed(&words("produce t --raw"), marked), 0, "3 records");
+    assert_output(&node.feed(&words("produce t"), b"a\0\xff\n"), 0, "1 record");
+    let unpaired = node.feed(&words("produce t"), b"\xfe\xff\0b\0\n\0c\xd8\0\0\n");
+    assert_output(&unpaired, 64, "after line 1: it starts with a UTF-16 byte order mark");
+    let stored = node.run(&words("consume t --from-beginning -e")).stdout;
+    assert_eq!(stored, ["上\n".as_bytes(), marked, b"\na\0\xff\nb\n"].concat());
 }
 
 #[test]
@@ -175,7 +186,8 @@ fn flags_of_other_tools_get_a_hint_and_typos_are_refused() {
 fn encoding_problems_in_a_configuration_file_are_explained() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for (bytes, code, text) in [
-        (&b"\xff\xfed\0"[..], 78, "UTF-16"),
+        (&b"\xff\xfe#\0\r\0\n\0"[..], 0, "retention"),
+        (b"\xff\xfe#\0\n", 78, "line 1 is not valid UTF-16"),
         (b"\n# gr\xfcn\n", 78, "line 2 is not valid UTF-8"),
         ("\nspin_us\u{a0}= 1".as_bytes(), 78, "line 2 has a no-break space"),
         ("data = “x”".as_bytes(), 78, "typographic quote"),

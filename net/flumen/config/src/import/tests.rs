@@ -82,10 +82,25 @@ fn encodings_and_line_ends_make_no_difference() {
     for bytes in [
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         windows.into_bytes(),
-        SECURED.replace('\n', "\r").chars().map(|char| char as u8).collect(),
+        SECURED.replace('\n', "\r").into_bytes(),
     ] {
         assert_eq!(Import::parse(&bytes).unwrap().toml, import(SECURED).toml);
     }
+}
+
+#[test]
+fn invalid_text_and_escapes_are_refused_with_their_line() {
+    for (bytes, message) in [
+        (&b"node.id=1\n# M\xfcnchen"[..], "line 2 is not valid UTF-8"),
+        (b"node.id=1\n\nlog.dirs=C:\\users", "line 3 has an invalid \\u escape"),
+    ] {
+        assert!(Import::parse(bytes).unwrap_err().contains(message), "{message}");
+    }
+}
+
+#[test]
+fn a_last_line_that_ends_in_a_backslash_is_read() {
+    assert!(import("node.id=1\nlog.retention.ms=5\\").toml.contains("topic.retention.ms = 5\n"));
 }
 
 #[test]

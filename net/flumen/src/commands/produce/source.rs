@@ -1,6 +1,7 @@
 //! The input of `flumen produce`, which SIGTERM or SIGINT ends. The bytes that are in a pipe by then are still
 //! read, because their writer has no other copy.
 
+use crate::commands::lines::Utf16Converter;
 use flumen_cli::print::{self, units};
 use flumen_model::{Code, Error, Result};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -17,6 +18,8 @@ use std::time::Duration;
 const POLL_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 /// The time for the last acks. It is below the 10 s after which Docker sends SIGKILL.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The error of a read that a signal has ended. The system never reports this kind.
+const CUT: io::ErrorKind = io::ErrorKind::Other;
 
 /// A file, pipe or terminal. Its clones share one position.
 #[derive(Clone)]
@@ -27,31 +30,35 @@ pub(super) struct Source {
     finished_lines: Arc<AtomicU64>,
 }
 
+/// The input after any conversion, and the count of its lines.
 struct Reader {
-    file: File,
+    input: Box<dyn Read + Send>,
     /// A regular file keeps its unread lines.
     is_regular: bool,
     /// The signal that has arrived; 0 if none.
     signal: Arc<AtomicUsize>,
-    /// After a signal: the bytes that are still to be read.
-    left_bytes: Option<u64>,
     /// A read has failed because of the signal.
     is_cut: bool,
     line_feeds: u64,
     is_mid_line: bool,
 }
 
+/// The bytes of a file, up to a signal. A read then fails with [`CUT`].
+struct InterruptibleFile {
+    file: File,
+    is_regular: bool,
+    signal: Arc<AtomicUsize>,
+    /// After a signal: the bytes that are still to be read.
+    left_bytes: Option<u64>,
+}
+
 impl Source {
-    pub(super) fn new(file: File, name: &str, is_regular: bool) -> Source {
-        let reader = Reader {
-            file,
-            is_regular,
-            signal: Arc::default(),
-            left_bytes: None,
-            is_cut: false,
-            line_feeds: 0,
-            is_mid_line: false,
-        };
+    pub(super) fn new(file: File, name: &str, is_regular: bool, is_raw: bool) -> Source {
+        let signal = Arc::<AtomicUsize>::default();
+        let bytes = InterruptibleFile { file, is_regular, signal: signal.clone(), left_bytes: None };
+        let input: Box<dyn Read + Send> =
+            if is_raw { Box::new(bytes) } else { Box::new(Utf16Converter::new(bytes)) };
+        let reader = Reader { input, is_regular, signal, is_cut: false, line_feeds: 0, is_mid_line: false };
         Source { name: name.into(), reader: Arc::new(Mutex::new(reader)), finished_lines: Arc::default() }
     }
 
@@ -129,7 +136,16 @@ impl Read for Source {
     }
 }
 
-impl Reader {
+impl Read for Reader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.input.read(buffer).inspect_err(|error| self.is_cut |= error.kind() == CUT)?;
+        self.line_feeds += buffer[..read].iter().filter(|byte| **byte == b'\n').count() as u64;
+        self.is_mid_line = buffer[..read].last().map_or(self.is_mid_line, |last| *last != b'\n');
+        Ok(read)
+    }
+}
+
+impl InterruptibleFile {
     fn is_signalled(&self) -> bool {
         self.signal.load(Ordering::Relaxed) != 0
     }
@@ -160,17 +176,14 @@ impl Reader {
     }
 }
 
-impl Read for Reader {
+impl Read for InterruptibleFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.wait()?;
         let read = if self.is_signalled() { self.read_remainder(buffer)? } else { self.file.read(buffer)? };
         // The same signal may have ended the writer, so an unfinished last line must not become a record.
         if read == 0 && self.is_signalled() && !self.is_at_end_of_file()? {
-            self.is_cut = true;
-            return Err(io::Error::other("stopped by a signal"));
+            return Err(io::Error::new(CUT, "stopped by a signal"));
         }
-        self.line_feeds += buffer[..read].iter().filter(|byte| **byte == b'\n').count() as u64;
-        self.is_mid_line = buffer[..read].last().map_or(self.is_mid_line, |last| *last != b'\n');
         Ok(read)
     }
 }

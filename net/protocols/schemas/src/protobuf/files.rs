@@ -29,7 +29,6 @@ const IMPORT_BYTES: usize = 256;
 /// The library's time and memory grow with the square of a name's parts. `protoc` has similar limits.
 const SCOPE_BYTES_MAX: usize = 2048;
 const PACKAGE_PARTS_MAX: usize = 101;
-const BYTE_ORDER_MARK: char = '\u{feff}';
 /// The parser's memory for each byte of a dense schema.
 const PARSER_BYTES_PER_BYTE: usize = 64;
 
@@ -132,8 +131,8 @@ fn parse(name: &str, text: &str) -> Result<FileDescriptorProto> {
         let bytes = BASE64_STANDARD.decode(text.trim()).map_err(reason)?;
         return FileDescriptorProto::decode(&*bytes).map_err(reason);
     }
-    let text = text.trim_start_matches(BYTE_ORDER_MARK);
-    protox_parse::parse(name, text).map_err(|error| {
+    let text = flumen_model::text::decode(text.as_bytes()).map_err(reason)?;
+    protox_parse::parse(name, &text).map_err(|error| {
         let has_edition = text.lines().any(|line| line.starts_with("edition"));
         if has_edition { "the editions syntax is not supported".to_owned() } else { reason(error) }
     })

@@ -97,16 +97,16 @@ impl ContextsFile {
         if !self.path().exists() {
             return Ok(Contexts::default());
         }
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         File::open(self.path())
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text))
+            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
             .map_err(|error| self.invalid(error))?;
-        if text.len() as u64 > FILE_BYTES_MAX {
+        if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(self.invalid(format!("it exceeds {FILE_BYTES_MAX} bytes")));
         }
-        let text = text.trim_start_matches('\u{feff}');
+        let text = flumen_model::text::decode(&bytes).map_err(|error| self.invalid(error))?;
         // The parser's own report quotes the line, to which a user may have added a password.
-        toml::from_str(text).map_err(|error: toml::de::Error| {
+        toml::from_str(&text).map_err(|error: toml::de::Error| {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             self.invalid(format!("line {}: {}", before.matches('\n').count() + 1, error.message()))
         })

@@ -73,7 +73,7 @@ fn client(args: &CertArgs, name: &str, now: UnixMillis) -> Result<ClientReport> 
 fn load(args: &CertArgs) -> Result<ClusterFiles> {
     let read = |name: &str| {
         let path = args.directory.join(name);
-        fs::read_to_string(&path).map_err(|error| {
+        folder::read_text(&path).map_err(|error| {
             refused(format!(
                 "failed to read {}: {error}; pass the directory that `flumen security init` wrote",
                 path.display()

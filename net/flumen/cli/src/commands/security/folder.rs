@@ -49,11 +49,16 @@ pub(crate) fn replace(folder: &Path, entries: &[(&str, String)]) -> Result<()> {
     write_all().inspect_err(|_| paths.iter().for_each(|(temporary, _)| drop(fs::remove_file(temporary))))
 }
 
-/// The text of a file without a byte order mark; `None` if it does not exist.
+/// The text of a file.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+    Ok(flumen_model::text::decode(&fs::read(path)?)?.into_owned())
+}
+
+/// The text of a file in a folder; `None` if it does not exist.
 pub(super) fn read(folder: &Path, name: &str) -> Result<Option<String>> {
     let path = folder.join(name);
-    match fs::read_to_string(&path) {
-        Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').to_owned())),
+    match read_text(&path) {
+        Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(Error::new(
             Code::InvalidRequest,

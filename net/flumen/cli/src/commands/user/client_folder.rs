@@ -2,6 +2,7 @@
 //! or losing a password.
 
 use crate::commands::security::client_files::{self, ClientProfile, Login, PROFILE};
+use crate::commands::security::folder::read_text;
 use crate::commands::security::names::check_folder_name;
 use crate::print;
 use flumen_client::Servers;
@@ -38,7 +39,7 @@ impl Profile {
             true => fs::canonicalize(path).ok()?.join(PROFILE),
             false => std::path::absolute(path).ok()?,
         };
-        let keys = fs::read_to_string(&file).ok()?.trim_start_matches('\u{feff}').parse().ok()?;
+        let keys = read_text(&file).ok()?.parse().ok()?;
         Some(Profile { file, keys })
     }
 

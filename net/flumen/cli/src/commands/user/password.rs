@@ -23,25 +23,25 @@ pub(super) fn read_or_generate(file: Option<&Path>) -> Result<String> {
     let failed =
         |cause: &str| Error::new(Code::InvalidRequest, format!("failed to read --password-file: {cause}"));
     read.map_err(|error| failed(&format!("{error}; give the path of a file that holds the password")))?;
-    parse(&bytes).map(str::to_owned).map_err(failed)
+    parse(&bytes).map_err(|cause| failed(&cause))
 }
 
 /// Accepts only passwords that every client's settings file can hold.
-fn parse(bytes: &[u8]) -> std::result::Result<&str, &'static str> {
+fn parse(bytes: &[u8]) -> std::result::Result<String, String> {
     if bytes.len() > FILE_BYTES_MAX {
-        return Err("it is larger than 1 KiB; it must hold only the password");
+        return Err("it is larger than 1 KiB; it must hold only the password".to_owned());
     }
-    let text = std::str::from_utf8(bytes).map_err(|_| "it is not UTF-8; save it in that encoding")?;
+    let text = flumen_model::text::decode(bytes).map_err(|invalid| invalid.to_string())?;
     let end = text.trim_end().len();
-    let line = text[end..].find(['\r', '\n']).map_or(text, |spaces| &text[..end + spaces]);
-    match line.trim_start_matches('\u{feff}') {
-        "" => Err("it is empty; omit the flag to generate a password"),
+    let cause = match text[end..].find(['\r', '\n']).map_or(&*text, |spaces| &text[..end + spaces]) {
+        "" => "it is empty; omit the flag to generate a password",
         password if password.contains(char::is_control) => {
-            Err("it has several lines or a control character; it must hold only the password")
+            "it has several lines or a control character; it must hold only the password"
         }
-        password if password.trim() != password => Err("the password starts or ends with a space; remove it"),
-        password => Ok(password),
-    }
+        password if password.trim() != password => "the password starts or ends with a space; remove it",
+        password => return Ok(password.to_owned()),
+    };
+    Err(cause.to_owned())
 }
 
 /// A verifier for each mechanism, so that any client can log in.
@@ -60,9 +60,9 @@ mod tests {
     #[test]
     fn a_password_file_may_have_a_byte_order_mark_and_a_line_ending() {
         for text in ["p$ \"é\\", "p$ \"é\\\n", "\u{feff}p$ \"é\\\r\n\r\n"] {
-            assert_eq!(parse(text.as_bytes()), Ok("p$ \"é\\"));
+            assert_eq!(parse(text.as_bytes()).as_deref(), Ok("p$ \"é\\"));
         }
-        for bytes in [&b""[..], b"\n", b"one\ntwo\n", b"a\0b", b"blank \n", b"\xff\xfep\0", &[b'x'; 1025]] {
+        for bytes in [&b""[..], b"\n", b"one\ntwo\n", b"a\0b", b"blank \n", b"p\xe9", &[b'x'; 1025]] {
             assert!(parse(bytes).is_err(), "{bytes:?}");
         }
     }
