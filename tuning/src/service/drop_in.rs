@@ -60,7 +60,7 @@ pub struct DropIn {
     required_mounts: BTreeSet<PathBuf>,
     /// The mount points of all data directories.
     mounts: BTreeSet<PathBuf>,
-    writable: BTreeSet<PathBuf>,
+    pub(super) writable: BTreeSet<PathBuf>,
     /// The writable paths that are mount points, although the node can run without them. systemd fails to start a
     /// unit whose writable path is a broken filesystem.
     pub(super) fragile_mounts: BTreeSet<PathBuf>,

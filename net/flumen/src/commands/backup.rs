@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_admin::node_client::{self, NodeClient};
 use flumen_cli::args::node::BackupArgs;
 use flumen_cli::exit::Exit;
-use flumen_cli::print::{self, OutputFormat, json_keys, progress, units};
+use flumen_cli::print::{self, OutputFormat, progress, units};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_engine::backup::{BackupSource, async_trait};
@@ -41,7 +41,6 @@ struct BackupSummary {
     records: u64,
     bytes: u64,
     seconds: f64,
-    #[serde(flatten, serialize_with = "json_keys::snapshot_time_ms")]
     snapshot_time_ms: i64,
     committed: bool,
     missing: Vec<String>,

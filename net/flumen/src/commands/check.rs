@@ -176,9 +176,7 @@ impl CheckResult {
             }
             false => writeln!(
                 text,
-                "\n\
-                 {}: restore from another copy (docs/recovery.md); `flumen repair --help` is the last resort",
-                "CORRUPT"
+                "\nCORRUPT: restore from another copy (docs/recovery.md); `flumen repair --help` is the last resort"
             ),
         };
         text

@@ -20,7 +20,7 @@ use flumen_cli::commands::credentials::is_denied;
 use flumen_cli::commands::is_queue;
 use flumen_cli::exit::Exit;
 use flumen_cli::print::table::{Align, Table};
-use flumen_cli::print::{OutputFormat, json_keys, label, note, units};
+use flumen_cli::print::{OutputFormat, note, units};
 use flumen_client::Servers;
 use flumen_model::node::topic::DEAD_LETTER_PREFIX;
 use flumen_model::node::topic::{QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE};
@@ -60,7 +60,6 @@ pub(crate) fn run(command: &QueueCommand, servers: &Servers, output: OutputForma
 struct QueueStats {
     name: String,
     ready: u64,
-    #[serde(flatten, serialize_with = "json_keys::acquired")]
     acquired: u64,
     waiting: u64,
     dead: u64,
@@ -71,7 +70,6 @@ struct QueueStats {
     /// Whether it can have blocked or scheduled jobs.
     #[serde(skip)]
     holds_jobs: bool,
-    #[serde(flatten, serialize_with = "json_keys::oldest_age_ms")]
     oldest_age_ms: Option<i64>,
     oldest_partition: Option<usize>,
     oldest_offset: Option<u64>,
@@ -187,23 +185,17 @@ fn queue_stats(node_client: &mut NodeClient, topic: &TopicMetadata, now: UnixMil
 
 fn table(stats: &QueueStatsList) -> String {
     let right = Align::Right;
-    let columns = [
-        ("queue", Align::Left),
-        ("ready", right),
-        (label("acquired", "lent"), right),
-        ("waiting", right),
-        ("dead", right),
-    ];
+    let columns =
+        [("queue", Align::Left), ("ready", right), ("acquired", right), ("waiting", right), ("dead", right)];
     let holds_jobs = stats.queues.iter().any(|queue| queue.holds_jobs);
     let held: &[_] = if holds_jobs { &[("blocked", right), ("scheduled", right)] } else { &[] };
     let mut table = Table::new(&[&columns[..], held, &[("oldest", right)]].concat());
     for queue in &stats.queues {
         let known = |text: String| if queue.error.is_some() { units::UNKNOWN.to_owned() } else { text };
         let oldest = queue.oldest_age_ms.map(|age| units::duration(Duration::from_millis(age as u64)));
-        let oldest =
-            oldest.zip(queue.oldest_partition.zip(queue.oldest_offset)).map(|(age, (number, offset))| {
-                label(format!("{age} (partition {number}, offset {offset})"), age)
-            });
+        let oldest = oldest
+            .zip(queue.oldest_partition.zip(queue.oldest_offset))
+            .map(|(age, (number, offset))| format!("{age} (partition {number}, offset {offset})"));
         let counts = [queue.ready, queue.acquired, queue.waiting, queue.dead, queue.blocked, queue.scheduled];
         let [ready, acquired, waiting, dead, blocked, scheduled] = counts.map(units::count).map(known);
         let name = queue.name.clone();
