@@ -153,8 +153,12 @@ impl<B: IoBackend> Partition<B> {
         let topic = log.state().topic;
         let number = log.state().partition;
         let next_offset = Cell::new(log.high_watermark());
+
+        // Raft's log may start before the applied index. A lagging follower then gets the replayed entries
+        // instead of a snapshot.
         let start = driver.as_ref().map_or(log.state().start.index, |driver| driver.start().index);
         let recent = RecentEntries::new(start, log.take_replayed());
+
         log.segments().inspect(|segments| segments.retention().set_recycling(!settings.is_compacted()));
         Partition {
             log,
@@ -386,6 +390,7 @@ impl<B: IoBackend> Partition<B> {
         if QueueSize::of(self).is_full() {
             return Err(QueueSize::of(self).error());
         }
+
         let (view, times) = batch::check_produced(&batch, settings.batch_bytes_max(limits))
             .map_err(|error| self.named(error))?;
         let count = view.record_count();
@@ -393,12 +398,17 @@ impl<B: IoBackend> Partition<B> {
         let is_transactional = view.is_transactional();
         let expected = if let Some((Acks::Conditional(offset), _)) = ack { Some(offset) } else { None };
         let ack = ack.map(|(acks, ack)| (Requirement::of(acks, is_transactional), ack));
+
         if self.in_flight_bytes.get() + batch.len() > limits.uncommitted_bytes_per_group_max {
             return Err(self.backlogged());
         }
+
         let now = time.timestamp();
         let stamp = (settings.timestamps() == Timestamps::AppendTime).then_some(now);
         let timestamp = stamp.unwrap_or(times.newest);
+
+        // A retry gets the response of its original. This precedes the checks below, which might now reject a
+        // batch that is already stored.
         if let Some(sequence) = &sequence
             && let Check::Duplicate { base_offset, timestamp, pending } =
                 self.producers.borrow().check(sequence).map_err(|error| self.named(error))?
@@ -410,6 +420,7 @@ impl<B: IoBackend> Partition<B> {
             }
             return Ok(false);
         }
+
         let base_offset = self.next_base_offset(term);
         if let Some(expected) = expected.filter(|expected| *expected != base_offset)
             && let Some((_, ack)) = ack
@@ -418,6 +429,7 @@ impl<B: IoBackend> Partition<B> {
         }
         let scheduled = check_records(&view, times, now, time, &settings, &self.shares.scheduled)
             .map_err(|error| self.named(error))?;
+
         let mut driver = self.driver.borrow_mut();
         let driver =
             driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(|| self.no_leader_yet())?;
@@ -428,15 +440,21 @@ impl<B: IoBackend> Partition<B> {
             self.check_min_insync(driver, self.min_insync())?;
         }
 
+        // This may propose a command, so all other checks precede it.
         if let Some(sequence) = &sequence {
             self.admit_to_transaction(driver, sequence, is_transactional, base_offset)?;
         }
+
+        // The batch is stored and served as it is proposed, so its header is final from here on.
         match stamp {
             Some(now) => batch::stamp_append_time(&mut batch, now),
             None => batch::correct_max_timestamp(&mut batch, times.newest),
         }
         batch::assign(&mut batch, base_offset, term.0);
         let index = self.propose_batch(driver, freeze(batch), base_offset..base_offset.plus(count.into()))?;
+
+        // Only a proposed batch counts. The producer table has it before its commit, because the producer's
+        // next batch may arrive first.
         self.shares.scheduled.add(base_offset, scheduled);
         if let Some(sequence) = &sequence {
             self.producers.borrow_mut().prepare(index.0, sequence, base_offset, timestamp);
@@ -470,6 +488,7 @@ impl<B: IoBackend> Partition<B> {
     /// Proposes a batch that has been assigned these offsets.
     #[inline]
     fn propose_batch(&self, driver: &mut Driver, batch: Bytes, offsets: Range<Offset>) -> Result<Index> {
+        debug_assert!(offsets.start >= self.next_offset.get(), "a leader assigns no offset twice");
         let bytes = batch.len();
         let index = driver.propose(EntryKind::Batch, batch).or_else(|why| self.proposal_error(why))?;
         self.producers_index.set(index);

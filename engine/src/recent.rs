@@ -67,6 +67,8 @@ impl RecentEntries {
         let from = self.entries.partition_point(|entry| entry.index < first);
         let mut here = self.entries.range(from..).peekable();
         let mut there = elsewhere.into_iter().peekable();
+
+        // Raft accepts no gap, so the run ends at the first index that neither source has.
         let mut run = Vec::new();
         let mut bytes = 0;
         let mut next = first;

@@ -132,10 +132,13 @@ impl<'a> RecordReader<'a> {
             }
             return Ok(Step::Progress { nanos: nanos.unwrap_or(0) });
         }
+
+        // The previous step returned a record that borrows this buffer, so it is cleared only now.
         if std::mem::take(&mut self.is_spanning_complete) {
             self.spanning.clear();
             return Ok(Step::Progress { nanos: 0 });
         }
+
         let rest = &self.payload.piece()[self.position..];
         if rest.is_empty() {
             self.position = 0;
@@ -145,6 +148,9 @@ impl<'a> RecordReader<'a> {
                 None => Err(malformed("the batch ends before its last record")),
             };
         }
+
+        // The length itself may span pieces. It is copied byte by byte, so that nothing of the next record is
+        // taken.
         let missing = match record_bytes(&self.spanning)? {
             Some(bytes) if bytes > RECORD_BYTES_MAX => return Err(too_large(bytes)),
             Some(bytes) => bytes - self.spanning.len(),
@@ -153,6 +159,7 @@ impl<'a> RecordReader<'a> {
         let copied = missing.min(rest.len()).min(COPY_BYTES_MAX);
         self.spanning.extend_from_slice(&rest[..copied]);
         self.position += copied;
+
         if record_bytes(&self.spanning)? != Some(self.spanning.len()) {
             return Ok(Step::Progress { nanos: copied / 4 });
         }
@@ -221,16 +228,20 @@ impl<'a> RecordParser<'a> {
     fn parse<'r>(&mut self, bytes: &'r [u8]) -> Result<StoredRecord<'r>> {
         let left = self.records_left.checked_sub(1);
         self.records_left = left.ok_or_else(|| malformed("the batch has more records than it declares"))?;
+
         let mut reader = Reader::new(bytes);
         let _length = reader.len()?;
         let _attributes = reader.byte()?;
         let timestamp = self.batch.base_timestamp().0.checked_add(reader.long()?);
         let timestamp = timestamp.ok_or_else(|| malformed("a record's timestamp is out of range"))?;
+
+        // Compaction leaves gaps, so the deltas need only ascend.
         let deltas = self.delta_min..=self.batch.last_offset_delta();
         let delta = u32::try_from(reader.int()?).ok().filter(|delta| deltas.contains(delta));
         let delta =
             delta.ok_or_else(|| malformed("a record's offset is out of order or outside its batch"))?;
         self.delta_min = delta + 1;
+
         let (key, value) = (reader.nullable()?, reader.nullable()?);
         let headers = reader.len()?;
         let header_reader = reader;
@@ -242,6 +253,7 @@ impl<'a> RecordParser<'a> {
         if !reader.is_empty() {
             return Err(malformed("a record has trailing bytes after its headers"));
         }
+
         let offset = self.batch.base_offset().plus(u64::from(delta));
         Ok(StoredRecord {
             offset,

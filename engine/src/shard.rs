@@ -267,9 +267,12 @@ impl<B: IoBackend> Shard<B> {
             );
             return Error::new(Code::UnknownTopic, message);
         };
+
+        // A node may have replicas on two shards while one moves between them, so this shard's comes first.
         let topic = topic.name.as_str();
         let number = placed.number.0;
         let replica = placed.at((self.node, self.id)).or(placed.on(self.node));
+
         let (code, message) = match replica.map(|replica| replica.shard) {
             None => (
                 Code::NotLeader,
@@ -328,11 +331,14 @@ impl<B: IoBackend> Shard<B> {
         if !self.admits(batch.len()) {
             return Err(partition.error(Code::Busy, "the journal is full; retry"));
         }
+
         let ack = ack.filter(|_| acks != Acks::None).map(|ack| (acks, ack));
         let bytes = batch.len();
         self.jobs.shares.prepare_append(&partition);
         let full = self.is_full_for(raft_group).then(|| self.log.data_dir());
         let traffic = Traffic::produced(&batch);
+
+        // A duplicate or a refused conditional append proposes nothing, and so counts as no traffic.
         if partition.produce(batch, &self.time, &self.limits, full, |batch| self.freeze_batch(batch), ack)? {
             self.count_traffic(raft_group, traffic);
             self.note_proposed(&partition, bytes);
@@ -413,12 +419,15 @@ impl<B: IoBackend> Shard<B> {
             let message = format!("offset {before} is above the high watermark {end}");
             return Err(partition.error(Code::OffsetOutOfRange, &message));
         }
+
         let before = partition.deletable_to(before);
         if before > partition.log_start() {
             partition.propose_command(move_log_start_command(before))?;
             self.mark_dirty(&*partition);
             self.flush();
         }
+
+        // A leader that is deposed may never commit the command, so the wait ends with its leadership.
         while partition.log_start() < before {
             if partition.closed.get() || self.closing.get() {
                 return Err(
@@ -428,6 +437,7 @@ impl<B: IoBackend> Shard<B> {
             partition.readable_end()?;
             self.progress.notified().await;
         }
+
         self.jobs.shares.schedule_if_needed(&partition);
         Ok(partition.log_start())
     }

@@ -90,8 +90,11 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
         driver: Option<Driver>,
         machine: M,
     ) -> ReplicatedStateMachine<B, M> {
+        // Raft's log may start before the applied index. A lagging follower then gets the replayed entries
+        // instead of a snapshot.
         let start = driver.as_ref().map_or(log.state().start.index, |driver| driver.start().index);
         let recent = RecentEntries::new(start, log.take_replayed());
+
         let last = |driver: &Driver| Some((driver.last_index(), driver.term_at(driver.last_index())?));
         ReplicatedStateMachine {
             opened: driver.as_ref().and_then(last),

@@ -59,6 +59,8 @@ impl LogView {
     /// Creates the view from a checked [`Restored`].
     pub(crate) fn new(restored: Restored) -> LogView {
         let Restored { hard_state, start, mut confs, entries, applied, terms, last } = restored;
+
+        // Raft applies the later configuration changes again, and they must be noted in order.
         confs.retain(|(at, _)| *at <= applied);
         let mut view = LogView {
             hard_state,
@@ -73,6 +75,8 @@ impl LogView {
             wanted: RefCell::default(),
             requested: RefCell::default(),
         };
+
+        // Applied entries keep only their terms here. A lagging follower gets them through a fetch.
         terms.into_iter().for_each(|(at, term)| view.note_term(at, term));
         view.entries = entries.into_iter().filter(|entry| entry.index > applied).collect();
         view.bytes = view.entries.iter().map(cost).sum();
@@ -267,6 +271,8 @@ impl Storage for LogView {
             return Err(Error::Store(StorageError::Compacted));
         }
         assert!(high <= self.last.0 + 1, "Raft requests only entries that the log has");
+
+        // Reading a disk would block. So Raft is told to retry, and the caller fetches the entries meanwhile.
         let first = self.entries.front().map_or(self.last.0 + 1, |entry| entry.index.0);
         let mut found = if low >= first {
             let range = (low - first) as usize..(high - first) as usize;
@@ -278,6 +284,7 @@ impl Storage for LogView {
             self.request_fetch(low, high, max, context);
             return Err(Error::Store(StorageError::LogTemporarilyUnavailable));
         };
+
         limit_size(&mut found, max);
         Ok(found)
     }

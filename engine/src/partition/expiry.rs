@@ -42,6 +42,8 @@ impl<B: IoBackend> StateExpiry<B> {
         let limit = self.shard.limits.producers_per_shard_max;
         self.scan(&partitions, |partition| self.age(partition), |partition| self.forget_expired(partition))
             .await;
+
+        // Expiry comes first, so that the limit evicts only if that was not enough.
         let counts = || partitions.iter().map(|partition| partition.producer_count() as u64);
         let Some(share) = fair_share(counts().collect(), limit as u64) else { return };
         let shrink = |partition: &Partition<B>| {
@@ -49,6 +51,9 @@ impl<B: IoBackend> StateExpiry<B> {
             self.enforce_budget(partition);
         };
         self.scan(&partitions, |_| {}, shrink).await;
+
+        // The producers that are left may still retry. They stay, since a retry would otherwise be stored
+        // twice.
         let producers = counts().sum::<u64>();
         if producers > limit as u64 && self.passes.is_multiple_of(PASSES_PER_SWEEP) {
             tracing::warn!(
@@ -102,11 +107,14 @@ impl<B: IoBackend> StateExpiry<B> {
         if count == 0 {
             return;
         }
+
         let setting = if partition.producer_count() >= self.shard.limits.producers_per_partition_max {
             "limits.producers_per_partition_max"
         } else {
             "limits.producers_per_shard_max"
         };
+
+        // The log gets one warning until evictions have stopped for a while. The counter gets all of them.
         let name = partition.name();
         if self.shard.recent_eviction().is_none() {
             tracing::warn!(
@@ -136,6 +144,7 @@ impl<B: IoBackend> StateExpiry<B> {
                 let before = partition.producer_count();
                 forget(partition);
                 partition.producer_budget.update(&mut partition.producers.borrow_mut());
+                // One call removes at most a slice, so that a large table does not block the core.
                 let is_done = partition.producer_count() == before;
                 work += 1 + before;
                 if work >= SLICE {

@@ -10,6 +10,7 @@ impl<B: IoBackend> Partition<B> {
         if !cfg!(debug_assertions) || self.corruption().is_some() {
             return;
         }
+
         let start = self.log_start();
         let stable = self.last_stable_offset();
         let end = self.high_watermark();
@@ -20,12 +21,14 @@ impl<B: IoBackend> Partition<B> {
                 self.name()
             );
         };
+
         check(start <= stable && stable <= end, "the last stable offset is within the log");
         check(!self.is_serving() || self.next_offset.get() >= end, "a leader assigns no offset twice");
         if let Some(order) = self.compaction_order() {
             check(order.horizon <= order.up_to, "tombstones expire only in the compacted range");
             check(order.up_to <= stable, "compaction stops at the last stable offset");
         }
+
         let state = self.log.state();
         check(state.epochs.is_sorted(), "leader epochs never decrease");
         check(

@@ -163,10 +163,13 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
         let open = self.transactions().of(producer.id);
         match open {
             Some(open) if open.number == number => return Ok(()),
+            // Committed records that joined an aborted transaction would be hidden from consumers.
             Some(open) if !is_aborted => return Err(missing_marker(open)),
             None if self.open_transactions() < OPEN_TRANSACTIONS_PER_PARTITION_MAX => {}
+            // The committed transactions need no marker. Ending them frees this producer, or capacity for it.
             _ => self.release_committed()?,
         }
+
         if self.open_transactions() >= OPEN_TRANSACTIONS_PER_PARTITION_MAX {
             let message = format!(
                 "more than {OPEN_TRANSACTIONS_PER_PARTITION_MAX} aborted transactions overlap at offset \
@@ -174,6 +177,7 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
             );
             return Err(Error::new(Code::InvalidBatch, message));
         }
+
         let command = TransactionCommand::Open(OpenTransaction { producer, number, first_offset });
         self.partition.propose_command(command.encode())?;
         self.transactions().apply(command);
@@ -212,11 +216,18 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
             }
             self.command(MirrorCommand::Begin { generation, log_start: Offset(0), time: now })?;
         }
+
         if self.state().is_promoted {
             return Ok(());
         }
+
+        // The end of the copy is stored before any marker takes an offset, so that a retry finds the same
+        // end.
         self.command(MirrorCommand::EndCopy(end))?;
         self.abort_open(now)?;
+
+        // The source may have other records at the offsets after the copy. New records start after a gap, so
+        // that no offset has two meanings.
         let copy_end = self.state().copy_end.unwrap_or(end);
         if has_loss || self.partition.log_end() > copy_end {
             let resume = after_gap(copy_end.max(self.state().source.unwrap_or(SourceState::UNKNOWN).end));
@@ -225,6 +236,8 @@ impl<'a, B: IoBackend> MirrorLog<'a, B> {
                 self.move_log_start(resume)?;
             }
         }
+
+        // This comes last, since a promoted partition accepts none of the appends above.
         self.command(MirrorCommand::Promote)
     }
 

@@ -95,10 +95,13 @@ impl<'a, B: IoBackend> QueueSize<'a, B> {
         let unfinished = self.measured.unfinished.get().0;
         let is_full =
             matches!(unfinished, UnfinishedBytes::Estimate(bytes) if Some(bytes) >= self.reached_limit());
+
         let mut message =
             "the queue is full; its consumers must commit or acknowledge records, or raise its \
             retention.bytes"
                 .to_owned();
+        // The cleaner may still free enough space, so this error is retriable. The others need a consumer or
+        // an operator.
         if has_finished
             && unfinished != UnfinishedBytes::All
             && (!is_full || self.unmeasured_tail().is_some())

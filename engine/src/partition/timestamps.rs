@@ -14,11 +14,13 @@ pub(super) fn check<B: IoBackend>(
     time: &ShardTime<B>,
     settings: &TopicSettings,
 ) -> Result<()> {
+    // A negative distance is on the other side of the clock, and the other limit applies to it.
     let is_over = |ms: i64, ms_max: u64| u64::try_from(ms).is_ok_and(|ms| ms > ms_max);
     let ahead = times.newest.0.saturating_sub(now.0);
     let behind = now.0.saturating_sub(times.oldest.0);
     let after_max = settings.timestamp_after_ms_max();
     let before_max = settings.timestamp_before_ms_max();
+
     let message = if is_over(ahead, after_max) && time.is_too_far_ahead(times.newest, settings) {
         format!(
             "a record's timestamp {} is {ahead} ms ahead of the node's clock, and \

@@ -179,6 +179,7 @@ impl<B: IoBackend> Partition<B> {
     ) -> Result<()> {
         let producer = ProducerEpoch { id: sequence.producer, epoch: sequence.epoch };
         let open = self.transactions.borrow().latest(producer.id);
+
         let (code, message) = match open {
             None if is_transactional => {
                 return self.open_transaction(driver, producer, sequence.base_sequence, base_offset);
@@ -189,6 +190,8 @@ impl<B: IoBackend> Partition<B> {
                 "the producer has an open transaction, and the batch is not transactional",
             ),
             Some(open) if open.producer == producer => return Ok(()),
+            // A new epoch waits for the old transaction's marker, which would otherwise decide its batches
+            // too.
             Some(_) => {
                 (Code::ConcurrentTransactions, "the producer's previous transaction is still open; retry")
             }
@@ -205,12 +208,17 @@ impl<B: IoBackend> Partition<B> {
     ) -> Result<()> {
         let mut state = self.transactions.borrow_mut();
         let leader = state.leader();
+
+        // Without the coordinator's confirmation, no marker might ever end the transaction.
         let Some(&Confirmation { number, starts_at_zero, .. }) =
             leader.confirmed.get(&producer.id).filter(|confirmed| confirmed.epoch == producer.epoch)
         else {
             let message = "the coordinator has not confirmed the batch's transaction; retry";
             return Err(self.error(Code::ConcurrentTransactions, message));
         };
+
+        // An unknown producer may otherwise start at any sequence, which would hide the loss of its first
+        // batch.
         if starts_at_zero && first_sequence != 0 && !self.knows_producer(producer.id) {
             let message = format!(
                 "out-of-order sequence from producer {}: received {first_sequence}, but a transaction starts \
@@ -219,6 +227,7 @@ impl<B: IoBackend> Partition<B> {
             );
             return Err(self.error(Code::OutOfOrderSequence, &message));
         }
+
         if leader.proposed.iter().len() >= OPEN_TRANSACTIONS_PER_PARTITION_MAX {
             let message = format!(
                 "the limit of {OPEN_TRANSACTIONS_PER_PARTITION_MAX} open transactions is reached; retry when \
@@ -226,6 +235,9 @@ impl<B: IoBackend> Partition<B> {
             );
             return Err(self.error(Code::Busy, &message));
         }
+
+        // The command precedes the batch in the log, so the last stable offset stops before the batch is
+        // readable. The confirmation is used up only once that is proposed.
         let command = TransactionCommand::Open(OpenTransaction { producer, number, first_offset });
         driver.propose(EntryKind::Command, command.encode()).or_else(|why| self.proposal_error(why))?;
         leader.confirmed.remove(&producer.id);
@@ -248,9 +260,12 @@ impl<B: IoBackend> Partition<B> {
         let driver =
             driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(|| self.no_leader_yet())?;
         let leader = state.leader();
+
+        // A late batch must not open the transaction after its end. A later transaction's confirmation stays.
         if leader.confirmed.get(&producer.id).is_some_and(|confirmed| confirmed.number <= number) {
             leader.confirmed.remove(&producer.id);
         }
+
         let Some(open) = leader.proposed.of(producer.id).filter(|open| open.number == number) else {
             let command = TransactionCommand::Ended(producer.id, number);
             let index = driver
@@ -259,6 +274,7 @@ impl<B: IoBackend> Partition<B> {
             leader.proposed.apply(command);
             return Ok(self.await_entry((index, term)));
         };
+
         let mut bytes = marker(producer, decision, open.first_offset, now);
         let offset = self.next_base_offset(term);
         batch::assign(&mut bytes, offset, term.0);

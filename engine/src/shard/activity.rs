@@ -109,6 +109,8 @@ impl<B: IoBackend> Shard<B> {
         let view = self.view.borrow();
         let full_in_seconds =
             if self.log.is_full() { Some(0) } else { trend.seconds_until(self.limits.disk_refuse_bytes) };
+
+        // A node's own override takes precedence over the cluster's.
         let effective = |setting: &LiveSetting| {
             let mut scopes = [(Some(self.node), "node"), (None, "cluster")].into_iter();
             let source = scopes
@@ -119,6 +121,7 @@ impl<B: IoBackend> Shard<B> {
                 EffectiveSetting { value: setting.get(&self.live()), source: source.to_owned() },
             )
         };
+
         ShardActivity {
             started_ms: state.started_ms,
             uptime_us: self.backend.now().since(state.started).as_micros() as u64,
@@ -163,11 +166,13 @@ impl<B: IoBackend> Shard<B> {
                             gaps_of(partition).count(partition.log_start()..partition.high_watermark());
                     }
                 }
+
                 visited += 1;
                 if visited % SCAN_PARTITIONS == 0 {
                     pacer.pause().await;
                 }
             }
+
             let traffic =
                 self.activity.by_topic.borrow().get(&topic.id).map(|counters| *counters.traffic.borrow());
             if traffic.is_some() || sum.available > 0 || sum.disk_bytes > 0 || self.controller().is_some() {

@@ -207,6 +207,8 @@ impl<B: IoBackend> Shard<B> {
             );
             return Err(Error::new(Code::Corrupt, message));
         }
+
+        // The topic's settings are unknown, and the default retention could delete the last copy.
         let keep_forever =
             TopicSettings::default().altered([("retention.ms", "-1"), ("retention.bytes", "-1")])?;
         let keep_forever = Rc::new(keep_forever);
@@ -273,6 +275,8 @@ impl<B: IoBackend> Shard<B> {
                 let (log, driver) = self.create_raft_replica(raft_group, topic, number, replica, start);
                 (log, Some(driver))
             }
+            // The replica may have voted and acknowledged before, so it gets no driver and takes no part in
+            // Raft.
             Some(lost) => {
                 let end = lost.end.0;
                 log_partition!(
@@ -284,6 +288,7 @@ impl<B: IoBackend> Shard<B> {
                 (self.log.create_lost_raft_group(raft_group, topic, number, replica, start, lost), None)
             }
         };
+
         let machine = PartitionState::new(self.limits.producers_per_partition_max);
         let partition = Rc::new(Partition::new(self, log, driver, machine, new_replica.settings.clone()));
         partition.set_topic_name(new_replica.name.topic());
@@ -291,6 +296,8 @@ impl<B: IoBackend> Shard<B> {
         self.partitions.borrow_mut().insert(new_replica.raft_group, partition.clone());
         self.jobs.cleaner.watch(&partition);
         self.view.borrow().topic_by_id(topic).inspect(|topic| self.jobs.mirrors.link(&partition, topic));
+
+        // A sole voter has already campaigned, and leads only once that is written.
         self.refresh_role(&*partition, false);
         self.mark_dirty(&*partition);
         partition
@@ -363,6 +370,8 @@ impl<B: IoBackend> Shard<B> {
         if untimed.is_empty() {
             return;
         }
+
+        // One task scans the partitions in turn, so that startup does not wait for these reads.
         let this = self.clone();
         drop(self.backend.spawn(async move {
             for partition in untimed.iter().filter(|partition| !partition.closed.get()) {

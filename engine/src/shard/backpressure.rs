@@ -42,6 +42,7 @@ impl<B: IoBackend> Shard<B> {
         if bytes > ORDINARY_BATCH_BYTES_MAX {
             self.enable_large_batches(raft_group, bytes).await;
         }
+
         let until = self.backend.now().plus(FOLLOWER_STALL_TIMEOUT);
         loop {
             let is_journal_full = !self.admits(bytes);
@@ -54,9 +55,14 @@ impl<B: IoBackend> Shard<B> {
             {
                 return;
             }
+
+            // Unresponsive followers must not hold up the appends of other partitions. A stalled partition
+            // fails its batch instead. A full journal affects all of them, so that wait has no limit.
             if !is_journal_full && self.backend.now() > until {
                 partition.iter().for_each(|partition| partition.mark_stalled());
             }
+
+            // The earlier proposals can commit, and so free capacity, only once they are written.
             self.flush();
             match is_journal_full {
                 true => self.wait_for_capacity().await,

@@ -249,6 +249,8 @@ impl<B: IoBackend> Shard<B> {
                 self.adopt(raft_group, &mut machines);
             }
         }
+
+        // Without this check, the node would create empty metadata as if its directory were new.
         if is_shard_zero
             && !internal_raft_groups.contains_key(&RaftGroupId::METADATA)
             && self.orphan_frames.lost(RaftGroupId::METADATA, own, true).is_some()
@@ -259,6 +261,7 @@ impl<B: IoBackend> Shard<B> {
                  directory from a backup (docs/recovery.md)",
             ));
         }
+
         Ok(Rc::new_cyclic(|weak| {
             if is_shard_zero {
                 self.roles =
@@ -292,16 +295,19 @@ impl<B: IoBackend> Shard<B> {
         own: ReplicaId,
         members: &[NodeId],
     ) -> Roles<B> {
+        // A node that joined later starts without a configuration, and gets it with the leader's snapshot.
         let point = match members {
             [] => SnapshotPoint::default(),
             _ => initial_point(members.iter().map(|node| state_replica(*node, None)), 0),
         };
+
         let mut parts = |id: RaftGroupId| match found.remove(&id) {
             Some(raft_group) => {
                 let replica = raft_group.log.state().replica;
                 let driver = raft_group.restored.map(|restored| self.new_driver(id, replica, restored));
                 (raft_group.log, driver)
             }
+            // A replica whose state is lost may have voted. It gets no driver, so that it never votes again.
             None if let Some(lost) = self.orphan_frames.lost(id, own, true) => {
                 let topic = TopicId::INTERNAL;
                 let number = PartitionNumber(id.0 as u32);
@@ -314,6 +320,7 @@ impl<B: IoBackend> Shard<B> {
                 (log, Some(driver))
             }
         };
+
         let (log, driver) = parts(RaftGroupId::METADATA);
         let metadata = ReplicatedStateMachine::new(log, driver, machines.metadata);
         let (log, driver) = parts(RaftGroupId::OFFSETS);

@@ -111,6 +111,7 @@ impl<B: IoBackend> Shard<B> {
         if !self.clock.ticking.borrow_mut().insert(raft_group) {
             return;
         }
+
         let now = self.now_ticks();
         let campaign = campaign
             .then_some(CampaignSchedule { at: now + CAMPAIGN_RETRY_TICKS, backoff: CAMPAIGN_RETRY_TICKS });
@@ -125,6 +126,8 @@ impl<B: IoBackend> Shard<B> {
             transfer_at: 0,
             campaign,
         });
+
+        // The clock task sleeps without a timeout while it has no timers.
         self.clock.timers_changed.notify_one();
     }
 
@@ -150,6 +153,9 @@ impl<B: IoBackend> Shard<B> {
             self.liveness.lost_at.set(Some(self.now_ticks()));
             self.wake_all();
         }
+
+        // The followers campaign in turn, so that they do not split the vote. Only running timers are
+        // visited, which is why the quiesced ones were woken.
         let now = self.now_ticks();
         let view = self.view();
         let ranking = Ranking::of(&view);
@@ -166,6 +172,7 @@ impl<B: IoBackend> Shard<B> {
                 one.next_at = now;
             }
         }
+
         self.clock.timers.borrow_mut().append(&mut timers);
         self.clock.timers_changed.notify_one();
     }
@@ -329,16 +336,19 @@ impl<B: IoBackend> Shard<B> {
         }
         let candidacy = self.candidacy(replica, now_ticks - timer.led_at);
         let is_full = !timer.raft_group.is_state() && self.is_full_for(timer.raft_group);
+
         timer.count_missed_ticks(replica, now_ticks);
         let ticks = (now_ticks - timer.ticked_at).clamp(1, BATCH_TICKS);
         timer.next_at = next_batch(now_ticks);
         timer.ticked_at = now_ticks;
+
         let mut leads = false;
         if let Some(driver) = replica.driver().borrow_mut().as_mut() {
             driver.hints_mut().set_slow(self.drive.is_slow());
             driver.hints_mut().set_full(is_full);
             driver.set_candidacy(candidacy);
             timer.note_changes(driver, now_ticks);
+
             let rules = self.quiescence(replica, now_ticks);
             rules.review_promises(driver, now_ticks < self.clock.started_at + RESTART_TICKS);
             match rules.apply(driver, timer, ticks) {
@@ -350,16 +360,21 @@ impl<B: IoBackend> Shard<B> {
                     return false;
                 }
             }
+
             leads = driver.is_leader();
             if driver.leader().is_some() {
                 timer.led_at = now_ticks;
             }
             timer.campaign_if_due(driver, now_ticks);
+            // Ticks in batches would delay an election, so a replica that may need one gets each tick on
+            // time.
             if driver.leader().is_none() || driver.leader_silence() >= OVERDUE_TICKS || !is_complete {
                 timer.next_at = now_ticks + 1;
             }
             self.take_readys(replica, driver);
         }
+
+        // An unwilling replica leads only because no other could. It keeps trying to transfer the leadership.
         if leads && candidacy != Candidacy::Willing && timer.transfer_at <= now_ticks {
             timer.transfer_at = now_ticks + TRANSFER_INTERVAL_TICKS;
             let cause = match self.disk() {

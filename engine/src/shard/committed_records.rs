@@ -41,6 +41,7 @@ impl<'a, B: IoBackend> CommittedRecords<'a, B> {
         if let Some((offset, time)) = known.get().filter(|(offset, _)| *offset == from) {
             return Ok((offset, Some(time)));
         }
+
         for reads in 0..READS_MAX {
             let runs = self.read(from, if reads == 0 { FIRST_READ_BYTES } else { READ_BYTES }).await?;
             if runs.is_empty() {
@@ -49,6 +50,7 @@ impl<'a, B: IoBackend> CommittedRecords<'a, B> {
             for batch in runs.iter().flat_map(|run| Batches::new(run)) {
                 if !batch.is_control() {
                     let offset = batch.base_offset().max(from);
+                    // In these batches the base timestamp is not the time of the first record.
                     let has_no_base = batch.is_append_time() || batch.has_delete_horizon();
                     let time = if has_no_base { batch.max_timestamp() } else { batch.base_timestamp() };
                     known.set(Some((offset, time)));
@@ -99,10 +101,13 @@ impl<'a, B: IoBackend> CommittedRecords<'a, B> {
         let mut end = None;
         while end.is_none() && !offsets.is_empty() {
             let start = Offset(offsets.end.0.saturating_sub(length)).max(offsets.start);
+
+            // Batches can only be read forwards, so each range is read to its end and the last match counts.
             let mut from = start;
             let mut bytes_max = FIRST_READ_BYTES;
             while from < offsets.end {
                 let runs = self.read(from, bytes_max).await?;
+                // An empty read ends the range.
                 from = offsets.end;
                 bytes_max = READ_BYTES;
                 for batch in runs.iter().flat_map(|run| Batches::new(run)) {
@@ -111,6 +116,7 @@ impl<'a, B: IoBackend> CommittedRecords<'a, B> {
                 }
                 self.shard.backend.yield_now().await;
             }
+
             offsets.end = start;
             length = length.saturating_mul(2);
         }

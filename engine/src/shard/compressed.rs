@@ -19,6 +19,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Option<(Offset, UnixMillis)> {
         let whole = Some((from, batch.max_timestamp()));
         let Ok(mut walk) = TimeWalk::new(batch, DECOMPRESSED_BYTES_MAX) else { return whole };
+
         loop {
             match walk.step() {
                 Ok(Timed::Record(offset, timestamp)) if offset >= from && timestamp >= time => {

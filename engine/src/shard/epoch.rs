@@ -62,12 +62,17 @@ impl<B: IoBackend> Shard<B> {
         if partition.remote().serves(offset) {
             return Ok(None);
         }
+
         if let Some((_, epoch)) = partition.start_epoch.get().filter(|(start, _)| *start == offset) {
             return Ok(Some(epoch));
         }
+
         let run = self.read(partition, offset, 1, ReadFrom::Leader).await?;
         let epoch =
             run.first().and_then(|run| Batches::new(run).next()).map(|batch| BatchEpoch::of(&batch).epoch);
+
+        // Only the log start is cached. Clients request it repeatedly, and its batch has usually left the
+        // cache.
         if offset == partition.log_start() {
             partition.start_epoch.set(epoch.map(|epoch| (offset, epoch)));
         }

@@ -118,6 +118,8 @@ impl EventSummaries {
             error: error.cloned(),
             log: Box::new(log),
         });
+
+        // `log` holds the event's extra fields, and a summary shows those of the latest event.
         summary.log = Box::new(log);
         summary.count += 1;
         if summary.examples.len() < EXAMPLES_MAX && !summary.examples.contains(partition) {

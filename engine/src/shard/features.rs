@@ -32,6 +32,9 @@ impl<B: IoBackend> Shard<B> {
         if features.is_empty() {
             return Ok(());
         }
+
+        // The view is not applied before this succeeds, since it may need the features. So the only choices
+        // are to retry or to stop.
         while let Err(error) = self.log.enable_features(&features).await {
             tracing::error!(%error, "failed to enable a cluster feature in the data directory; retrying");
             self.backend.sleep(RETRY_INTERVAL).await;
@@ -39,6 +42,9 @@ impl<B: IoBackend> Shard<B> {
                 return Err(shutting_down());
             }
         }
+
+        // New drivers take this from the log. The existing ones are told, and a leader identifies its current
+        // term.
         if Feature::TermIds.is_in(new) {
             self.partitions().iter().for_each(|partition| self.enable_term_ids(&**partition));
             self.internal_replicas().for_each(|replica| self.enable_term_ids(replica));

@@ -20,6 +20,7 @@ impl<B: IoBackend> Shard<B> {
     /// Starts the shard's tasks. A failed write or fsync is reported to `failed`, once. The log acknowledges
     /// nothing after that, and the process must exit.
     pub fn start(self: &Rc<Self>, failed: impl FnOnce(Error) + Clone + 'static) {
+        // Only these three tasks stop the process when they fail.
         let events: Rc<dyn LogEvents> = self.clone();
         self.task(failed.clone(), |shard| {
             let events = events.clone();
@@ -35,6 +36,7 @@ impl<B: IoBackend> Shard<B> {
             async move { shard.log.run_segment_flusher(events).await }
         });
         self.task(failed, |shard| async move { shard.log.clone().run_checkpointer(events).await });
+
         let shard = self.clone();
         drop(self.backend.spawn(async move { shard.watch_space().await }));
         let shard = self.clone();
@@ -74,6 +76,8 @@ impl<B: IoBackend> Shard<B> {
             self.jobs.backup_holds.release(seen.as_ref().ok().copied());
             self.jobs.cleaner.report_load();
             self.log_stalls(&mut next_stall_log);
+
+            // Only changes are logged, or a lasting failure would write a line each second.
             let was_failing = std::mem::replace(&mut is_failing, seen.is_err());
             match seen {
                 Err(error) if !was_failing => {
@@ -82,6 +86,8 @@ impl<B: IoBackend> Shard<B> {
                 Ok(free) if was_failing => tracing::info!(free, "free disk space checks work again"),
                 _ => {}
             }
+
+            // The Raft tick writes the summaries otherwise.
             if !self.clock.is_running() {
                 self.events.flush();
             }

@@ -71,9 +71,12 @@ impl<B: IoBackend> Shard<B> {
         if matches!((change, severity), (Change::Elected, Some(_))) {
             self.activity.elections.update(|count| count + 1);
         }
+
         let cause = cause.as_str();
         let leader = leader.map(|node| node.0);
         let leader_epoch = term.0;
+
+        // A standalone node's roles have no other candidate, so their elections are routine.
         let role = match name.raft_group() {
             _ if is_sole_replica(replica.log()) => None,
             RaftGroupId::METADATA => Some("controller"),

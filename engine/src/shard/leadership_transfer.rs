@@ -26,6 +26,9 @@ impl<B: IoBackend> Shard<B> {
         let mut raft_groups: Vec<RaftGroupId> =
             self.partitions().iter().map(|partition| partition.raft_group()).collect();
         raft_groups.extend(self.internal_raft_groups());
+
+        // A Raft group stays in the list while it is led here and has a candidate, so a transfer that fails
+        // is repeated.
         let transfers = async {
             loop {
                 raft_groups.retain(|raft_group| {
@@ -71,10 +74,13 @@ impl<B: IoBackend> Shard<B> {
         let is_urgent = cause == LeaderChangeCause::Shutdown;
         let mut driver = replica.driver().borrow_mut();
         let Some(driver) = driver.as_mut().filter(|driver| driver.is_leader()) else { return false };
+
         let is_up_to_date = |id| driver.matched(id) >= Some(driver.commit());
         let is_candidate = |id: &ReplicaId| {
             *id != driver.id() && driver.members().may_lead(*id) && (is_urgent || is_up_to_date(*id))
         };
+
+        // Being up to date outranks the placement, because appends pause while the target catches up.
         let view = self.view.borrow();
         let ranking = Ranking::of(&view);
         let merit = |id: &ReplicaId| {
@@ -83,6 +89,7 @@ impl<B: IoBackend> Shard<B> {
         let Some(next) = driver.members().responsive().filter(is_candidate).max_by_key(merit) else {
             return false;
         };
+
         driver.transfer_leader_for(next, cause);
         self.mark_dirty(replica);
         true

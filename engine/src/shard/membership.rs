@@ -48,6 +48,7 @@ impl TargetMembership {
                 ticket,
             });
         }
+
         let (_, placed) = view.partition(raft_group)?;
         let ids = |replicas: &[Replica]| replicas.iter().map(|replica| replica.id).collect();
         let (voters, learners) = placed.target_replicas().split_at(placed.voters().len());
@@ -94,6 +95,9 @@ impl<B: IoBackend> Shard<B> {
                 self.backend.sleep(SCAN_INTERVAL).await;
                 continue;
             }
+
+            // One request serves all Raft groups. After a failure, those without a version take no step until
+            // the next scan.
             if self.reconfigurations.borrow().values().any(|progress| progress.version_min.is_none())
                 && let Ok(Ok(version)) = timeout(&self.backend, REQUEST_TIMEOUT, latest_version()).await
             {
@@ -102,6 +106,7 @@ impl<B: IoBackend> Shard<B> {
                     .values_mut()
                     .for_each(|progress| progress.version_min = progress.version_min.or(Some(version)));
             }
+
             for _ in 0..STEPS {
                 self.reconfigurations.borrow_mut().retain(|raft_group, progress| {
                     self.with_replica(*raft_group, |one| self.step_reconfiguration(one, progress))
@@ -189,6 +194,7 @@ impl<B: IoBackend> Shard<B> {
             if self.closing.get() || !is_rebuilding() {
                 return;
             }
+
             match self.first_incomplete_replica() {
                 None => report(),
                 Some(raft_group) if scan.is_multiple_of(WARN_EVERY_SCANS) => {

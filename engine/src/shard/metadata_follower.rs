@@ -23,9 +23,11 @@ impl<B: IoBackend> Shard<B> {
         *self.metadata_inbox.borrow_mut() = Some(inbox.clone());
         let mut cleaned = false;
         while let Some(mut update) = inbox.pop().await {
+            // Each update has the whole view and all unpurged topics, so only the newest matters.
             while let Some(newer) = inbox.try_pop() {
                 update = newer;
             }
+
             let version = update.view.version();
             if let Err(error) = self.apply_metadata(update.view).await {
                 tracing::warn!(%error, version, "failed to apply a metadata update");
@@ -34,10 +36,13 @@ impl<B: IoBackend> Shard<B> {
                 }
                 continue;
             }
+
             report(ShardReport::Applied { shard, version });
             self.take_discarded()
                 .into_iter()
                 .for_each(|discarded| report(ShardReport::Proposal(Box::new(discarded))));
+
+            // These tasks start once, and need a view: without one, every stored topic would look deleted.
             if self.has_view.get() && !std::mem::replace(&mut cleaned, true) {
                 let this = self.clone();
                 drop(self.backend.spawn(async move { this.clean_up().await }));
@@ -49,6 +54,7 @@ impl<B: IoBackend> Shard<B> {
                 let notify = move || report(ShardReport::Rebuilt { shard });
                 drop(self.backend.spawn(async move { this.report_when_rebuilt(notify).await }));
             }
+
             for topic in update.purge {
                 self.purge_in_background(topic, report.clone());
             }

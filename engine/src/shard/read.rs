@@ -119,11 +119,14 @@ impl<B: IoBackend> Shard<B> {
                 if partition.log.corrupt_range().is_some() {
                     return Err(error);
                 }
+
+                // The corruption is confirmed, and this replica waits for its repair.
                 if !partition.log.is_complete() {
                     let message = "records are corrupt on this node, and another replica has them; refresh \
                          metadata and retry";
                     return Err(partition.error(Code::NotLeader, message));
                 }
+
                 let message = format!("a read failed, but the stored data is intact; retry ({error})");
                 Err(Error::new(Code::ReadFailed, message))
             }
@@ -176,7 +179,10 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<OffsetAndTimestamp> {
         let none = UnixMillis(-1);
         let end = partition.readable_end()?;
+
+        // Until the leader has adopted the store's objects, older records may be missing from any result.
         partition.remote().check_adopted(if time == TIME_LATEST { end } else { Offset(0) })?;
+
         match time {
             TIME_LATEST => Ok(OffsetAndTimestamp { offset: Some(end), timestamp: none }),
             TIME_EARLIEST => Ok(OffsetAndTimestamp { offset: Some(partition.log_start()), timestamp: none }),
@@ -281,17 +287,22 @@ impl<B: IoBackend> Shard<B> {
         let Some(view) = run.first().and_then(|run| Batches::new(run).next()) else {
             return Ok(ControlFlow::Continue(offset.plus(1)));
         };
+
         let after_batch = Ok(ControlFlow::Continue(view.next_offset()));
         let found = |offset, timestamp| {
             Ok(ControlFlow::Break(OffsetAndTimestamp { offset: Some(offset), timestamp }))
         };
+
         if view.max_timestamp() < time {
             return after_batch;
         }
+
+        // The records still have their producers' timestamps, but consumers see the batch's.
         if view.is_append_time() {
             let first = first_record(self.backend(), view, offset).await;
             return first.map_or(after_batch, |offset| found(offset, view.max_timestamp()));
         }
+
         if view.compression() != Compression::None {
             let first = self.find_time_in_compressed(view, offset, time).await;
             return first.map_or(after_batch, |(offset, timestamp)| found(offset, timestamp));

@@ -22,10 +22,15 @@ impl<B: IoBackend> Shard<B> {
         if corrupt.is_empty() {
             return;
         }
+
+        // Only a leader that remains after this wait has a majority without the corrupt replica.
         self.backend.sleep(STEP_DOWN_TIMEOUT).await;
         let features = Feature::ReplicaReplacement.bit();
         propose(Command::FinalizeFeatures { features });
+
         while !corrupt.is_empty() && !self.closing.get() {
+            // Earlier messages may be from a leader that has stepped down since, so only those of this
+            // interval count.
             self.led_elsewhere.take();
             self.backend.sleep(CHECK_INTERVAL).await;
             let led = self.led_elsewhere.take();

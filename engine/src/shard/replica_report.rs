@@ -59,6 +59,7 @@ impl<B: IoBackend> Shard<B> {
         let driver = replica.driver().borrow();
         let raft_group = log.raft_group();
         let id = log.state().replica.0;
+
         let Some(driver) = driver.as_ref() else {
             return ReplicaReport {
                 group: raft_group,
@@ -67,6 +68,7 @@ impl<B: IoBackend> Shard<B> {
                 ..ReplicaReport::default()
             };
         };
+
         let fence = self.reconfigurations.borrow().get(&raft_group).and_then(|way| way.fence(driver));
         ReplicaReport {
             group: raft_group,
@@ -111,6 +113,8 @@ impl<B: IoBackend> Shard<B> {
                  other replicas had is lost"
             )
         });
+
+        // A backfill would otherwise wait forever for the ranges that no replica has.
         self.jobs.catch_up.abandon(abandoned);
         while !raft_groups.is_empty() && self.backend.now() < until && !self.closing.get() {
             raft_groups.retain(|raft_group| {
@@ -119,6 +123,7 @@ impl<B: IoBackend> Shard<B> {
             self.flush();
             self.backend.sleep(STEP_INTERVAL).await;
         }
+
         raft_groups.first().map_or(Ok(()), |raft_group| {
             let message =
                 format!("forced reconfiguration timed out; check the log of node {} and retry", self.node);

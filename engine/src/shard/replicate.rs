@@ -31,24 +31,28 @@ impl<B: IoBackend> Shard<B> {
         if message.is_snapshot() {
             return self.jobs.catch_up.install_snapshot(raft_group, message);
         }
+
         let bytes = message.payload_bytes();
         // Drop entries while the journal is full, because a follower must not grow it. The leader resends
         // them.
         if bytes > 0 && !(self.admits(2 * bytes) && self.accepts_batches(raft_group, &message)) {
             return;
         }
+
         // The messages of one read share a Ready. That is one journal append, whose size is limited.
         let frames: usize = message.payloads().map(|payload| frame_bytes(payload.len())).sum();
         if self.unflushed_bytes.get() + frames > UNFLUSHED_BYTES_MAX {
             self.flush();
         }
         self.unflushed_bytes.update(|before| before + frames);
+
         self.with_replica(raft_group, |replica| {
             if let Some(place) = replica.location_of(message.from()) {
                 let now_ticks = self.now_ticks();
                 self.liveness.record_message(place, now_ticks);
                 self.clock.on_message(now_ticks);
             }
+
             let from = message.from();
             let leader_term = message.leader_term();
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
@@ -251,6 +255,8 @@ impl<B: IoBackend> Shard<B> {
             self.take_committed(replica, driver, number, &mut entries);
             log.is_read.set(driver.is_leader() || driver.hints().has_readers());
         }
+
+        // The log start moves in log order with the batches, as it does in a replay.
         let mut log_start = None;
         let mut commands = SmallVec::<_, 2>::new();
         for entry in &entries {
@@ -265,6 +271,7 @@ impl<B: IoBackend> Shard<B> {
             }
             commands.push((entry.index, command));
         }
+
         if let (Some(driver), Some(last)) = (driver.as_mut(), entries.last()) {
             if log.state().start.conf != *driver.conf() {
                 log.set_conf(driver.conf().clone());
@@ -280,6 +287,7 @@ impl<B: IoBackend> Shard<B> {
                 self.take_readys(replica, driver);
             }
         }
+
         // Once the followers know that all replicas have the log, no journal needs an early mark.
         if self.log.journal().is_mostly_idle()
             && !is_sole_replica(log)
@@ -289,14 +297,19 @@ impl<B: IoBackend> Shard<B> {
             self.take_readys(replica, driver);
             self.peers.borrow().iter().for_each(|peers| peers.send_deferred());
         }
+
+        // The calls below borrow the driver themselves.
         let is_ahead =
             driver.as_ref().is_some_and(|one| one.is_leader() && one.commit() > one.applied_index());
         drop(driver);
+
+        // The log has all these entries by now, so a read that follows their acks finds them.
         let mut commands = commands.iter().peekable();
         for entry in &entries {
             let command = commands.next_if(|(index, _)| *index == entry.index);
             replica.committed(entry, command.map(|(_, command)| command))?;
         }
+
         let has_committed = !entries.is_empty();
         entries.clear();
         *self.committed.borrow_mut() = entries;

@@ -42,6 +42,7 @@ impl<B: IoBackend> Shard<B> {
             view.partition(*raft_group)
                 .is_some_and(|(_, placed)| placed.retired.iter().any(|one| one.id == *id))
         });
+
         let mut retired = Vec::new();
         for topic in view.topics_changed_from(before) {
             for placed in &topic.partitions {
@@ -52,6 +53,8 @@ impl<B: IoBackend> Shard<B> {
                 }));
             }
         }
+
+        // A newer replica of the partition uses the same directory, so nothing is deleted while one exists.
         retired.retain(|one_retired| {
             let raft_group = one_retired.stored.0;
             !discarded.contains_key(&(raft_group, one_retired.replica))

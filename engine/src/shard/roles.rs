@@ -108,6 +108,8 @@ impl<B: IoBackend> Shard<B> {
                 from a backup (docs/recovery.md)";
             return Err(Error::new(Code::Corrupt, message));
         }
+
+        // Corrupt offsets never get a leader, so the start must not wait for one.
         let is_ready = || {
             let offsets = &coordinator.offsets;
             controller.metadata.is_serving() && (offsets.is_serving() || offsets.is_corrupt())
@@ -118,6 +120,7 @@ impl<B: IoBackend> Shard<B> {
             }
             self.progress.notified().await;
         }
+
         controller.commit_and_wait(&Command::Init(Init::fresh(node, directory, shards, 0, now))).await?;
         coordinator.start();
         Ok(())

@@ -51,10 +51,14 @@ impl<B: IoBackend> Shard<B> {
                     Duration::ZERO => WATCHED_FOR,
                     threshold => (threshold / TICKS_PER_THRESHOLD).min(WATCHED_FOR),
                 };
+
+                // The pause is open from the due time on, so that an ack that completes before this task runs
+                // sees it.
                 let due = backend.now().plus(tick);
                 recorder.pauses.begin(due);
                 backend.sleep(tick).await;
                 recorder.pauses.end(|| backend.now());
+
                 let mut times = StageTimes::default();
                 times[StallStage::Core as usize] = backend.now().since(due);
                 let pause = Stall { partition: None, times };
@@ -72,6 +76,7 @@ impl<B: IoBackend> Shard<B> {
             return;
         };
         *next = now.plus(LOG_INTERVAL);
+
         let stage = stall.longest_stage();
         let name = stall.partition.map(|partition| self.partition_name(partition));
         let [queueing_ms, checkpoint_ms, disk_ms, filesystem_ms, followers_ms, core_ms] =

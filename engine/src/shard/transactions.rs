@@ -49,6 +49,8 @@ impl<B: IoBackend> Shard<B> {
         partitions: &[RaftGroupId],
     ) -> Vec<Result<()>> {
         let now = self.time.timestamp();
+
+        // All markers are proposed before the first wait, so that they share journal writes.
         let mut commits = Vec::with_capacity(partitions.len());
         for some in partitions.chunks(MARKERS_PER_FLUSH) {
             self.jobs.shares.wait_to_acknowledge().await;
@@ -60,10 +62,13 @@ impl<B: IoBackend> Shard<B> {
             }));
             self.flush();
         }
+
         let mut results = Vec::with_capacity(commits.len());
         for commit in commits {
             results.push(async { commit?.receive().await.ok_or_else(shutting_down)? }.await);
         }
+
+        // A marker moves the last stable offset, which may let a queue's log start advance.
         for partition in partitions.iter().filter_map(|raft_group| self.partition(*raft_group).ok()) {
             if partition.may_start_without_job() {
                 self.jobs.shares.schedule(partition.raft_group());

@@ -104,6 +104,9 @@ impl Driver {
         if m.to != self.config.id.0 {
             return HistoryCheck::Passed;
         }
+
+        // A conflict alone does not show which side has the majority. Only one term that lasts does, so each
+        // new term restarts the count.
         let now = self.responses.ticks;
         if let Some(known) = self.history.conflicts.iter_mut().find(|known| known.id == message.from()) {
             if message.is_from_leader() {
@@ -115,9 +118,13 @@ impl Driver {
             }
             return HistoryCheck::Drop;
         }
+
+        // An outvoted replica takes no part in elections. It still compares a leader's messages, because a
+        // commit ends that state.
         if self.history.is_outvoted && !message.is_from_leader() && !self.is_leader() {
             return HistoryCheck::Drop;
         }
+
         if m.msg_type == MessageType::MsgAppend
             && (self.has_other_term_id(message) || self.has_older_committed_term(m))
         {

@@ -110,6 +110,7 @@ impl Driver {
         if messages.is_empty() {
             return;
         }
+
         let mut parts = Vec::with_capacity(messages.len());
         for mut message in messages.into_iter().map(crate::Message::new) {
             if !is_consistent(&message.0) {
@@ -124,15 +125,20 @@ impl Driver {
                 self.quiescence()
                     .inspect(|basis| message.mark_quiesced(*basis, !self.members().all_have_log()));
             }
+
+            // The lease rests on these stamps. See `docs/development/safety.md`.
             let is_quiesced = self.is_quiesced();
             self.lease.stamp(&mut message, self.responses.ticks, is_quiesced);
             self.promise.stamp(&mut message);
             if self.members().needs_full_follower() {
                 message.mark_for_quorum();
             }
+
             parts.pop_if(|earlier| message.supersedes(earlier));
             message.split(self.config.message_bytes_max, &mut parts);
         }
+
+        // Each part names the term id before its own first entry, so this follows the split.
         parts.iter_mut().for_each(|part| self.history.identify(part));
         self.send_receipt(&parts);
         self.counters.messages_held += self.in_flight.send(parts, at_once);
