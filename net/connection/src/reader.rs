@@ -45,17 +45,21 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
         match connection.next_frame(&state, received).map_err(|error| explain(error, received))? {
             Frame::Complete { header, bytes } => {
                 connection.handle(&mut state, header, split_frame(received, bytes)).await?;
+                // A connection migrates only between requests, and takes its unread bytes along.
                 if let Some(core) = connection.preferred_core() {
                     start_migration(&**connection, core, received).await;
                     return Ok(());
                 }
             }
             Frame::Partial { missing } => {
+                // The next read may wait for a long time, so the requests so far must not wait for it.
                 connection.on_requests_dispatched();
                 connection.plan_read(&mut state, received, missing).await.reserve(received);
                 let (read, buf) = transport.stream.read(std::mem::take(received)).await;
                 *received = buf;
+
                 match read {
+                    // The connection may have been closed during the read, and then takes no further request.
                     Ok(Read::Bytes(bytes)) if !transport.is_closed() => {
                         transport.mark_active(connection.backend().recent());
                         connection.on_received(&mut state, received, bytes);
@@ -73,6 +77,7 @@ async fn read_requests<P: Protocol>(connection: &Rc<P>, received: &mut BytesMut)
             }
         }
     }
+
     connection.on_requests_dispatched();
     Ok(())
 }

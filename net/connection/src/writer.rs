@@ -27,13 +27,19 @@ pub(crate) async fn run<P: Protocol>(connection: &P) {
                 }
                 transport.responses_mut().out.reuse(emptied);
             }
+            // The socket stays open for the next core.
             None if transport.is_migrating() => return,
+            // A closed connection still sends the output that is ready.
             None if transport.is_closed() => break,
             None => transport.writable.notified().await,
         }
     }
+
     stop(connection);
     transport.stream.finish().await;
+
+    // A lingering connection keeps reading. Unread input would reset it, and the client could lose its last
+    // response.
     let how = if transport.is_lingering.get() { Shutdown::Write } else { Shutdown::Both };
     let _ = transport.stream.shutdown(how);
 }

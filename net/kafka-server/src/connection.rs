@@ -139,9 +139,11 @@ impl<B: IoBackend> Connection<B> {
 
     /// Takes the state that migrates to another core.
     pub(crate) fn take_client_state(&self) -> ClientState {
+        // The next core's keeper takes over these jobs, in `Connection::new`.
         for (connection, _) in self.sessions.share.borrow().held_jobs() {
             self.context.server.lock_keeper.forget(connection);
         }
+
         ClientState {
             setup: self.context.setup.clone(),
             security_session: self.context.access.take_session(),

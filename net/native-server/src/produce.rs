@@ -45,6 +45,7 @@ impl<B: IoBackend> Connection<B> {
                 validated = Box::pin(self.validate(raft_group, &mut body[head.bytes()..])).await;
             }
         }
+
         // Wait after the validation, which may yield: the capacity must still be there when the batch is
         // proposed.
         self.wait_for_capacity(FRAME_HEADER_BYTES + body.len()).await;
@@ -53,6 +54,8 @@ impl<B: IoBackend> Connection<B> {
         {
             Box::pin(self.wait_for_followers(head.raft_group, body.len() - head.bytes())).await;
         }
+
+        // The client's rights may have been revoked during the waits above.
         if let Ok(AnyProduceHead { raft_group, .. }) = head
             && self.context.access.version() != version
         {
@@ -61,6 +64,7 @@ impl<B: IoBackend> Connection<B> {
         if let (Ok(AnyProduceHead { raft_group, .. }), Err(_)) = (&head, &validated) {
             self.context.traffic.sent(&self.context.shard, *raft_group, Traffic::ERROR);
         }
+
         match (head, validated) {
             // With acks=0 there is no response, so only closing the connection reports a denial, as in Kafka.
             (Ok(AnyProduceHead { acks: flumen_wire::Acks::None, .. }), Err(error)) if is_denial(&error) => {
@@ -132,8 +136,12 @@ impl<B: IoBackend> Connection<B> {
             flumen_wire::Acks::None | flumen_wire::Acks::Leader => Acks::Leader,
             flumen_wire::Acks::Quorum => head.expected_offset(body).map_or(Acks::Quorum, Acks::Conditional),
         };
+
         let raft_group = head.raft_group;
         let batch = body.split_off(head.bytes());
+
+        // The slot is reserved first: it fixes the order of the responses, and a duplicate is acknowledged at
+        // once.
         let slot = self.reserve_response(FrameKind::Produce, correlation, Some(raft_group));
         let submitted = match self.context.remote_leader_or_redirect(raft_group) {
             None => {
@@ -149,6 +157,8 @@ impl<B: IoBackend> Connection<B> {
                 leader.map(|leader| self.forward_produce(leader, raft_group, batch, (acks, Some(slot))))
             }
         };
+
+        // After an error the ack never fires, so the response is completed here.
         if let Err(error) = submitted {
             self.respond_error(slot, &error);
         }

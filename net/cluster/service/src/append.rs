@@ -50,6 +50,8 @@ impl<B: IoBackend> ShardService<B> {
             missing: Cell::new(count),
             sender: RefCell::new(Some(sender)),
         });
+
+        // The batches are submitted without an await, so that a later request cannot overtake them.
         let received = received.unwrap_or_else(|| backend.recent());
         for (slot, (raft_group, batch)) in (0..).zip(batches) {
             self.appender.submit(Proposal {

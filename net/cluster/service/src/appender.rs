@@ -89,6 +89,7 @@ impl<B: IoBackend> Appender<B> {
             while let Some((raft_group, bytes, acks)) = next() {
                 self.yield_if_due().await;
                 if !self.should_park(raft_group, bytes, acks) {
+                    // This batch must not overtake the parked ones of its partition.
                     while self.parked.borrow().is_draining(raft_group) {
                         self.shard.flush();
                         self.parked_changed.notified().await;
@@ -98,10 +99,13 @@ impl<B: IoBackend> Appender<B> {
                 let first = self.queue.borrow_mut().pop_front();
                 self.admit(first.expect("only this task takes from the queue"));
             }
+
             self.bytes.set(0);
             if self.has_work.take() {
                 self.shard.flush();
             }
+
+            // The task ends only here, so that the queued batches are still proposed and flushed.
             if self.is_closed.get() {
                 return;
             }

@@ -78,6 +78,7 @@ impl<B: IoBackend> Connection<B> {
             self.context.profile.record_unacknowledged();
         }
         state.topics = request.topics;
+
         let throttle_ms = self.context.charge(QuotaKind::Produce, bytes);
         let rights = self.context.access.version();
         let refused = transaction.as_ref().err().or(acks.as_ref().err());
@@ -92,6 +93,7 @@ impl<B: IoBackend> Connection<B> {
             ))
             .await;
         }
+
         // Reserved only now, so that a batch that is slow to validate does not block other appends.
         let reservation =
             self.context.server.budgets().appends.reserve(bytes + overhead(&state.results)).await;
@@ -99,6 +101,8 @@ impl<B: IoBackend> Connection<B> {
         if self.context.access.version() != rights {
             drop_revoked_batches(&self.context, &mut state)?;
         }
+
+        // An invalid `acks` has refused every batch, and the client still needs that response.
         let acks = acks.unwrap_or(Acks::Leader);
         // A producer with acks=0 gains no latency from migrating to the owning core.
         if acks != Acks::None {
@@ -190,19 +194,25 @@ async fn prepare<B: IoBackend>(
     needs_keys: bool,
     records: &mut [u8],
 ) -> std::result::Result<(), ProducePartitionResult> {
+    // The leader rejects a malformed batch, with the error that names its fault.
     let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
     context.profile.record_batch(batch.producer_id().is_some() && !batch.is_transactional());
+
     if batch.compression() == Compression::Zstd && version < ZSTD_FROM {
         let message = format!(
             "zstd requires Produce version {ZSTD_FROM} or later; use a newer client or another codec"
         );
         return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message));
     }
+
+    // The leader checks uncompressed records itself, but never decompresses. Its error also cannot name the
+    // records without a key.
     let is_left_to_leader = batch.compression() == Compression::None && !needs_keys;
     flumen_model::batch::assign(records, Offset(0), 0);
     if is_left_to_leader {
         return Ok(());
     }
+
     let refuse = |error: Error| {
         context.metrics().error_sent(&error);
         produced(0, Err(error))

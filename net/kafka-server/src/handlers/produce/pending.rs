@@ -134,6 +134,8 @@ impl<B: IoBackend> PendingProduce<B> {
             }
             let part = &mut state.results[topic].1[partition];
             let result = result.inspect_err(|error| self.connection.context.metrics().error_sent(error));
+            // An earlier error is why the coordinator has not confirmed the transaction. It tells the client
+            // more than the refusal that follows from it.
             if result.is_ok() || part.error == codes::NONE {
                 *part = produced(part.number, result);
             }
@@ -162,11 +164,14 @@ impl<B: IoBackend> PendingProduce<B> {
         if self.missing.replace(self.missing.get() - 1) > 1 {
             return;
         }
+
+        // A failure may have to wait for a new leader, and without a response it must close the connection.
         let connection = &self.connection;
         let mut state = self.state.take();
         if state.results.iter().any(|(_, parts)| parts.iter().any(|part| part.error != codes::NONE)) {
             return self.fail(state);
         }
+
         match self.response_slot {
             Some(slot) => {
                 let response =
@@ -181,6 +186,8 @@ impl<B: IoBackend> PendingProduce<B> {
             }
             None => connection.transport.finish_one_way_request(),
         }
+
+        // The next request reuses these vectors, and saves their allocations.
         let entries = state.topics.len() + state.routes.len();
         connection.context.server.spare_produces.put(state, entries);
     }

@@ -24,12 +24,17 @@ pub(super) fn transaction_of<B: IoBackend>(
     let parts = request.topics.iter().flat_map(|topic| &topic.partitions);
     let mut producers = parts.filter_map(|part| ProducerEpoch::of_transactional(&part.records));
     let Some(producer) = producers.next() else { return Ok(None) };
+
+    // The batches decide whether a request is transactional. Otherwise a client could avoid this check by
+    // omitting the id.
     let id =
         request.transactional_id.take().filter(|id| context.check_transactional_id(Api::Produce, id).is_ok());
     let id = id.ok_or_else(|| {
         let message = "a transactional batch needs a transactional id that the client may write to";
         refusal(codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, message.to_owned())
     })?;
+
+    // The coordinator confirms one producer for the whole request.
     match producers.all(|other| other.id == producer.id) {
         true => Ok(Some((id, producer))),
         false => Err(refusal(
