@@ -127,7 +127,7 @@ class Flumen(Brokers):
             command += ["--native", "127.0.0.1:0", "--kafka", f"127.0.0.1:{kafkas[number - 1]}"]
             if nodes > 1:
                 # Idle cores that spin would take the processors from the other nodes.
-                command += ["--peer", f"127.0.0.1:{peer}", "--form", form, "--set", "spin_us=0"]
+                command += ["--peer", f"127.0.0.1:{peer}", "--initial-cluster", form, "--set", "spin_us=0"]
             command += [word for setting in settings for word in ("--set", setting)]
             told = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "text": True}
             self.processes.append(subprocess.Popen(command, **told))

@@ -37,7 +37,7 @@ class Cluster:
         flags = [f"--kafka={self.kafka[at]}", f"--native={self.native[at]}", f"--http={self.http[at]}"]
         if len(self.peer) > 1:
             founders = ",".join(f"{node}={address}" for node, address in enumerate(self.peer[:3], 1))
-            flags += [f"--peer={self.peer[at]}", f"--node={at + 1}", f"--form={founders}" if at < 3 else f"--join={self.peer[0]}"]
+            flags += [f"--peer={self.peer[at]}", f"--node={at + 1}", f"--initial-cluster={founders}" if at < 3 else f"--join={self.peer[0]}"]
         return flags + ([f"--security={self.security}/{HOST}"] if self.security else [])
 
     def wait_until_healthy(self) -> None:

@@ -23,7 +23,7 @@ IDLE_SECONDS = 15
 SUBSCRIBERS, FEED_RATE, DEVICES, CROWD_SECONDS = 1000, 5, 2000, 10
 # Longer than Kafka's controller waits for a broker, 9 s; and what one needs to be back.
 DEAD_SECONDS, RETURN_SECONDS = 14, 12
-# `flumen bench floor` measures two floors, each for this long.
+# `flumen bench baseline` measures two baselines, each for this long.
 FLOOR_SECONDS = 0.5
 
 Figures = Iterator[tuple[Figure, float]]
@@ -69,7 +69,7 @@ class Load:
 def bare_floor(flumen: str, cpu: int, limit: Limit | None) -> dict[str, float]:
     """A blocking server on that CPU which does nothing but one durable write for a request, on the brokers' disk."""
     cpus = [cpu, *sorted(os.sched_getaffinity(0) - {cpu})]
-    command = [flumen, "bench", "floor", "--only", "floor", "--dir", f"{TARGET}/peers", "--json-only"]
+    command = [flumen, "bench", "baseline", "--only", "baseline", "--dir", f"{TARGET}/peers", "--json-only"]
     command += ["--rounds", "1", "--seconds", str(FLOOR_SECONDS), "--cpus", ",".join(map(str, cpus))]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         if limit:
@@ -77,7 +77,7 @@ def bare_floor(flumen: str, cpu: int, limit: Limit | None) -> dict[str, float]:
         said = process.stdout.read()
     if process.returncode:
         raise RuntimeError(f"{' '.join(command)} failed")
-    return json.loads(said)["floor"]
+    return json.loads(said)["baseline"]
 
 
 def single(load: Load, options: Namespace) -> Figures:

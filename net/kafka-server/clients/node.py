@@ -18,7 +18,7 @@ FLUMEN = os.environ["FLUMEN"]
 HOST = "127.0.0.2"
 SERVES_WITHIN_SECONDS = 120
 # Small enough to be written in a moment. And groups shall not wait for seconds whether more members come.
-SETTINGS = ["journal_bytes=64MiB", "limits.disk_reserve_bytes=16MiB", "limits.group_first_delay_ms=300ms"]
+SETTINGS = ["journal_bytes=64MiB", "limits.disk_reserve_bytes=16MiB", "limits.group_initial_rebalance_delay_ms=300ms"]
 
 
 class Node:
@@ -75,7 +75,7 @@ class Cluster:
         addresses = free_addresses(9)
         peers, natives, kafkas = addresses[:3], addresses[3:6], addresses[6:]
         form = ",".join(f"{number}={peer}" for number, peer in enumerate(peers, 1))
-        settings = [(f"peer={peer}", f"form={form}", *more) for peer in peers]
+        settings = [(f"peer={peer}", f"initial_cluster={form}", *more) for peer in peers]
         self.peers = peers
         # None serves before all are there.
         nodes = zip(kafkas, settings, natives)

@@ -57,14 +57,14 @@ fn a_second_backup_is_incremental_and_a_node_can_start_from_it() {
     assert_eq!(back_up(&node, &copy), 0, "only committed offsets changed");
     node.ok(&["topic", "create", "jobs", "--queue"]);
     node.produce(&["jobs"], &numbers(1, 5));
-    node.ok(&["queue", "take", "jobs", "-n", "2"]);
+    node.ok(&["queue", "consume", "jobs", "-n", "2"]);
     back_up(&node, &copy);
 
     let restored = Node::start(&copy);
     assert!(all(&restored) == all(&node));
-    assert_ne!(restored.json(&["status"])["node"], node.json(&["status"])["node"]);
+    assert_ne!(restored.json(&["status"])["cluster_id"], node.json(&["status"])["cluster_id"]);
     assert_eq!(restored.ok(&["consume", "t", "-g", "g", "-e"]), "8\n9\n");
-    assert_eq!(crate::common::sorted(&restored.ok(&["queue", "take", "jobs", "-n", "3"])), [3, 4, 5]);
+    assert_eq!(crate::common::sorted(&restored.ok(&["queue", "consume", "jobs", "-n", "3"])), [3, 4, 5]);
     restored.ok(&["topic", "create", "t-later"]);
     ["t", "t-cut"].iter().for_each(|topic| restored.produce(&[topic, "-p", "1"], &wide(1, 2000)));
     let later = all(&restored);
@@ -96,7 +96,7 @@ fn a_killed_backup_leaves_the_previous_one_and_a_backup_under_load_has_all_acked
         scope.spawn(|| {
             for round in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
                 node.produce(&["t"], &numbers(1, 50));
-                node.ok(&["subscription", "reset", "s", "--to", "end", "--topic", "t"]);
+                node.ok(&["group", "reset", "s", "--to", "end", "--topic", "t"]);
                 node.ok(&[
                     "topic",
                     "trim",
@@ -108,7 +108,7 @@ fn a_killed_backup_leaves_the_previous_one_and_a_backup_under_load_has_all_acked
                 ]);
             }
         });
-        until("offsets are committed", || !node.ok(&["group", "list"]).is_empty());
+        until("offsets are committed", || !node.groups().is_empty());
         let ran = node.run(&slowly);
         is_over.store(true, Ordering::Relaxed);
         assert_output(&ran, 0, "2 topics");
@@ -117,7 +117,7 @@ fn a_killed_backup_leaves_the_previous_one_and_a_backup_under_load_has_all_acked
     let restored = Node::start(&copy);
     assert!(acked.is_subset(&all(&restored)) && all(&restored).is_subset(&all(&node)));
     assert!(restored.ok(&["consume", "short", "-o", "start", "-e"]).ends_with(&wide(3991, 4000)));
-    let positions = &restored.json(&["group", "describe", "s"])["positions"];
+    let positions = &restored.json(&["group", "describe", "s"])["offsets"];
     assert!(
         positions
             .as_array()
@@ -143,7 +143,7 @@ fn a_cluster_backup_includes_other_nodes_partitions_and_restores_as_a_standalone
     first.ok(&["topic", "create", "t"]);
     first.produce(&["t"], &wide(1, 1000));
     back_up(&second, &copy);
-    first.ok(&["cluster", "move", "t/0", "--to", "2", "--shrink"]);
+    first.ok(&["cluster", "reassign", "t/0", "--to", "2", "--shrink"]);
     first.produce(&["t"], &wide(1, 1000));
     assert_eq!(back_up(&first, &copy), 1000);
     let wanted = all(&first);
@@ -158,7 +158,7 @@ fn a_cluster_backup_includes_other_nodes_partitions_and_restores_as_a_standalone
     // It can become a cluster like any standalone node.
     let (first, second) =
         (start("copy", &["--peer", &peer]), start("3", &["--peer", &free(), "--join", &peer]));
-    first.ok(&["cluster", "move", "t/0", "--to", "2", "--shrink"]);
+    first.ok(&["cluster", "reassign", "t/0", "--to", "2", "--shrink"]);
     assert!(all(&second) == wanted);
 }
 

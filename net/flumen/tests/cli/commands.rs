@@ -90,28 +90,28 @@ fn a_named_subscription_resumes_where_it_stopped_and_knows_its_lag() {
         node.ok(&[&args[..], more].concat())
     };
     let first = read(&["--count", "30"]);
-    let lag = node.json(&["subscription", "describe", "billing"]);
+    let lag = node.json(&["group", "describe", "billing"]);
     assert_eq!(lag["lag_records"], 70);
     assert!(lag["lag_seconds"].as_f64().unwrap() > 0.0);
     let second = read(&["--to-end"]);
     assert_eq!(sorted(&(first + &second)), (1..=100).collect::<Vec<u32>>());
     assert_eq!(read(&["--to-end"]), "");
-    let lag = node.json(&["subscription", "describe", "billing"]);
+    let lag = node.json(&["group", "describe", "billing"]);
     assert_eq!((lag["lag_records"].as_u64(), lag["lag_seconds"].as_f64()), (Some(0), Some(0.0)));
-    assert_eq!(node.ok(&["subscription", "list"]), "billing\n");
+    assert_eq!(node.groups(), ["billing"]);
 
-    node.ok(&["subscription", "reset", "billing", "--to", "start"]);
-    assert_eq!(node.json(&["subscription", "describe", "billing"])["lag_records"], 100);
-    node.ok(&["subscription", "reset", "billing", "--to", "@2100-01-01T00:00:00Z"]);
+    node.ok(&["group", "reset", "billing", "--to", "start"]);
+    assert_eq!(node.json(&["group", "describe", "billing"])["lag_records"], 100);
+    node.ok(&["group", "reset", "billing", "--to", "@2100-01-01T00:00:00Z"]);
     assert_eq!(read(&["--to-end"]), "");
-    let refused = node.run(&["subscription", "reset", "billing", "--to", "1000"]);
+    let refused = node.run(&["group", "reset", "billing", "--to", "1000"]);
     assert_eq!(refused.status.code(), Some(64));
     assert!(output_text(&refused).contains("no offsets were changed"), "{}", output_text(&refused));
-    node.ok(&["subscription", "reset", "other", "--to", "end", "--topic", "orders"]);
-    assert_eq!(node.ok(&["subscription", "list"]), "billing\nother\n");
+    node.ok(&["group", "reset", "other", "--to", "end", "--topic", "orders"]);
+    assert_eq!(node.groups(), ["billing", "other"]);
 
-    node.ok(&["subscription", "delete", "billing"]);
-    let gone = node.run(&["subscription", "describe", "billing"]);
+    node.ok(&["group", "delete", "billing"]);
+    let gone = node.run(&["group", "describe", "billing"]);
     assert_eq!(gone.status.code(), Some(64), "{}", output_text(&gone));
 }
 
@@ -161,7 +161,7 @@ fn an_interrupted_consumer_has_committed_what_it_printed() {
     out.read_to_string(&mut rest).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(0));
     assert_eq!((line.as_str(), rest.as_str()), ("1\n2\n3\n4\n", ""));
-    assert_eq!(node.json(&["subscription", "describe", "live"])["lag_records"], 0);
+    assert_eq!(node.json(&["group", "describe", "live"])["lag_records"], 0);
 }
 
 #[test]
@@ -262,8 +262,8 @@ fn an_invalid_request_is_reported_with_the_remedy() {
         (&["produce", "orders", "--file", "/no/such/file"], "/no/such/file"),
         (&["consume", "nowhere"], "topic nowhere does not exist"),
         (&["consume", "orders", "--subscription", "bad name"], "a-z A-Z 0-9"),
-        (&["subscription", "describe", "nobody"], "there is no group or subscription nobody"),
-        (&["subscription", "reset", "nobody", "--to", "start"], "there is no group or subscription nobody"),
+        (&["group", "describe", "nobody"], "there is no group or subscription nobody"),
+        (&["group", "reset", "nobody", "--to", "start"], "there is no group or subscription nobody"),
     ] {
         let output = node.run(args);
         assert_eq!(output.status.code(), Some(64), "{args:?}: {}", output_text(&output));
@@ -347,12 +347,12 @@ fn check_passes_a_clean_directory_and_never_touches_a_running_node() {
     let output = flumen(&["--json", "check", &data]);
     assert_eq!(output.status.code(), Some(0), "{}{err}", output_text(&output));
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!((&report["whole"], &report["topics"]), (&true.into(), &1.into()));
+    assert_eq!((&report["ok"], &report["topics"]), (&true.into(), &1.into()));
     let ends: u64 =
         report["partitions"].as_array().unwrap().iter().map(|one| one["end"].as_u64().unwrap()).sum();
     assert_eq!(ends, 1000);
     let text = flumen(&["check", &data]);
-    assert!(output_text(&text).contains("whole: every checksum holds"), "{}", output_text(&text));
+    assert!(output_text(&text).contains("ok: all checksums match"), "{}", output_text(&text));
     let nothing = directory.path().join("nothing").display().to_string();
     assert_eq!(flumen(&["check", &nothing]).status.code(), Some(64));
     let healthy = flumen(&["repair", &data, "--accept-loss", "orders/0"]);
@@ -368,7 +368,7 @@ fn check_passes_a_clean_directory_and_never_touches_a_running_node() {
 fn an_interrupted_bench_ends_as_one_and_leaves_no_files() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new(FLUMEN);
-    command.args(["bench", "floor", "--rounds", "1", "--dir"]).arg(directory.path());
+    command.args(["bench", "baseline", "--rounds", "1", "--dir"]).arg(directory.path());
     let mut bench = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let file = directory.path().join(format!("flumen-bench-{}/small", bench.id()));
     while !file.exists() {

@@ -18,7 +18,7 @@ fn spawn(node: &Node, args: &[&str]) -> ChildGuard {
 /// The committed offset of the first partition; 0 if there is none.
 fn committed_offset(node: &Node, name: &str) -> u64 {
     let described = serde_json::from_slice(&node.run(&["--json", "group", "describe", name]).stdout);
-    described.ok().and_then(|it: serde_json::Value| it["positions"][0]["offset"].as_u64()).unwrap_or(0)
+    described.ok().and_then(|it: serde_json::Value| it["offsets"][0]["offset"].as_u64()).unwrap_or(0)
 }
 
 fn lines(from: u64, to: u64) -> String {

@@ -77,7 +77,7 @@ fn assert_serves_up_to(node: &Node, partition: u32, corrupt_from: u64) {
     assert_eq!(refused.status.code(), Some(65), "{}", output_text(&refused));
     let described = node.json(&["topic", "describe", "t"]);
     let described = &described["partitions"][partition as usize];
-    assert_eq!((&described["state"], &described["damaged_from"]), (&"damaged".into(), &corrupt_from.into()));
+    assert_eq!((&described["health"], &described["corrupt_from"]), (&"corrupt".into(), &corrupt_from.into()));
 }
 
 /// The JSON output of `check`, which must exit with this code.
@@ -85,19 +85,19 @@ fn checked(data: &Path, code: i32) -> Value {
     let output = flumen(&["--json", "check", data.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(report["whole"], code == 0);
+    assert_eq!(report["ok"], code == 0);
     report
 }
 
 /// Asserts that `check` reports this range of this file, in JSON and in text.
 fn assert_named(data: &Path, file: &Path, place: Range<u64>) -> Value {
     let report = checked(data, 65);
-    let corruptions = report["damage"].as_array().unwrap();
+    let corruptions = report["corruptions"].as_array().unwrap();
     for one in corruptions {
         let keys = one.as_object().unwrap().keys().map(String::as_str);
         assert!(
             BTreeSet::from_iter(keys)
-                == BTreeSet::from(["file", "position", "what", "description", "topic", "partition"])
+                == BTreeSet::from(["file", "position", "description", "topic", "partition"])
         );
     }
     let position =
@@ -106,7 +106,7 @@ fn assert_named(data: &Path, file: &Path, place: Range<u64>) -> Value {
     assert!(place.contains(&position.as_u64().unwrap()), "{position} is not in {place:?}");
     let text = output_text(&flumen(&["check", data.to_str().unwrap()]));
     let line = format!("{} at byte {position}", file.display());
-    assert!(text.contains(&line) && text.contains("DAMAGED"), "{text}");
+    assert!(text.contains(&line) && text.contains("CORRUPT"), "{text}");
     report
 }
 
@@ -214,7 +214,7 @@ fn files_below(directory: &Path, wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf>
 fn group_of(data: &Path, partition: u64) -> u64 {
     let report = checked(data, 0);
     let partitions = report["partitions"].as_array().unwrap();
-    partitions.iter().find(|one| one["partition"] == partition).unwrap()["group"].as_u64().unwrap()
+    partitions.iter().find(|one| one["partition"] == partition).unwrap()["raft_group"].as_u64().unwrap()
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn a_corrupt_journal_is_reported_its_partition_is_served_up_to_it_and_a_repair_d
         let report = assert_named(&data, &batch.file, batch.write..batch.bytes.end);
         for one in report["partitions"].as_array().unwrap() {
             let wanted = if one["partition"] == hit { lost.into() } else { Value::Null };
-            assert_eq!(one["damaged_from"], wanted, "{report}");
+            assert_eq!(one["corrupt_from"], wanted, "{report}");
         }
         // Twice, because the node must remember the corruption.
         for _ in 0..2 {
@@ -285,10 +285,10 @@ fn a_missing_journal_file_is_detected_and_its_partitions_count_as_corrupt() {
     let lost = batches_in_journals(&data, group_of(&data, 1))[0].file.clone();
     std::fs::remove_file(&lost).unwrap();
     let report = checked(&data, 65);
-    let what = report["damage"][0]["what"].as_str().unwrap();
+    let what = report["corruptions"][0]["description"].as_str().unwrap();
     assert!(what.starts_with("journal file number 1 is missing"), "{report}");
-    assert_eq!(report["damage"][0]["file"], lost.to_str().unwrap());
-    assert!(!report["partitions"][1]["damaged_from"].is_null(), "{report}");
+    assert_eq!(report["corruptions"][0]["file"], lost.to_str().unwrap());
+    assert!(!report["partitions"][1]["corrupt_from"].is_null(), "{report}");
     let node = Node::start(&data);
     assert_serves(&node, 0, 0..RECORDS + 10);
     assert_eq!(consume(&node, 1, &[]).status.code(), Some(65));
@@ -304,7 +304,7 @@ fn a_missing_newest_journal_file_is_detected_and_a_repair_lets_its_partition_con
     let lost = batches_in_journals(&data, group_of(&data, 1))[0].file.clone();
     std::fs::remove_file(&lost).unwrap();
     let report = checked(&data, 65);
-    assert_eq!(report["damage"][0]["file"], lost.to_str().unwrap(), "{report}");
+    assert_eq!(report["corruptions"][0]["file"], lost.to_str().unwrap(), "{report}");
     let node = Node::start(&data);
     assert_serves(&node, 0, 0..RECORDS);
     assert_eq!(consume(&node, 1, &[]).status.code(), Some(65));
@@ -377,7 +377,11 @@ fn corrupt_and_missing_indexes_are_reported_and_lose_no_record() {
     let block = place / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
     let report = assert_named(&data, &indexes[0], block..place + 64);
     assert!(
-        report["damage"].as_array().unwrap().iter().any(|one| one["file"] == indexes[1].to_str().unwrap())
+        report["corruptions"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|one| one["file"] == indexes[1].to_str().unwrap())
     );
     assert_eq!(report["partitions"][0]["lost"].as_array().unwrap().len(), 0, "no record is lost");
     let node = start_of_stored(&data);
@@ -400,7 +404,7 @@ fn a_corrupt_segment_is_reported_and_served_up_to_the_corruption_and_a_repair_di
     flip_a_bit(&segment, place, &mut rng);
     let chunk = place / CHUNK_BYTES * CHUNK_BYTES;
     let report = assert_named(&data, &segment, chunk..place + 1);
-    let from = report["partitions"][0]["damaged_from"].as_u64().unwrap();
+    let from = report["partitions"][0]["corrupt_from"].as_u64().unwrap();
     assert!(from >= base && from < STORED, "{report}");
 
     for _ in 0..2 {
@@ -433,7 +437,7 @@ fn a_backup_reports_a_corrupt_partition_copies_all_others_and_has_no_offset_beyo
     assert_eq!(checked(&copy, 65)["backup"]["partitions_missing"], 1);
     let restored = start_of_stored(&copy);
     assert_eq!(restored.json(&["topic", "describe", "other"])["partitions"][0]["records"], 1_400);
-    assert_eq!(restored.json(&["group", "describe", "g"])["positions"][0]["offset"], 0);
+    assert_eq!(restored.json(&["group", "describe", "g"])["offsets"][0]["offset"], 0);
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn consume_all(node: &Node) -> String {
 }
 
 fn start(data: &std::path::Path, backend: &str) -> Node {
-    Node::start_with(data, 1, &[&format!("host={backend}")])
+    Node::start_with(data, 1, &[&format!("io_backend={backend}")])
 }
 
 /// Stops the node, and asserts how often it logged a failed open.

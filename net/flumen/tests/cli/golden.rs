@@ -52,7 +52,7 @@ fn checked(data: &Path) -> String {
     for one in report["partitions"].as_array().unwrap() {
         let topic = one["topic"].as_str().unwrap();
         let number = &one["partition"];
-        let group = &one["group"];
+        let group = &one["raft_group"];
         let shard = &one["shard"];
         let from = &one["log_start"];
         let to = &one["end"];
@@ -137,7 +137,7 @@ fn directories_of_every_version_open_on_the_real_machine() {
 /// Writes 24 MB in large batches to a new topic, kills the node, and reads them back. Returns the bytes
 /// written to its journals.
 fn journaled(data: &Path, shards: u16, backend: &str, topic: &str) -> u64 {
-    let start = || Node::start_with(data, shards, &[&format!("host={backend}"), "segment_bytes=16MiB"]);
+    let start = || Node::start_with(data, shards, &[&format!("io_backend={backend}"), "segment_bytes=16MiB"]);
     let node = start();
     node.ok(&["topic", "create", topic]);
     let lines: Vec<String> = (0..40).map(|number| format!("{number:03}").repeat(200_000) + "\n").collect();
@@ -258,8 +258,8 @@ fn a_first_version_directory_becomes_a_cluster_that_survives_its_removal() {
         crate::common::until("the cluster is healthy", || new[0].run(&["cluster", "check"]).status.success());
         assert_prints(&new[0], "cluster status", "can tolerate the failure of any one node");
         assert_prints(&new[0], "cluster drain 2", "node 2 is empty");
-        assert_prints(&new[0], "cluster undrain 2", "node 2 takes part again");
-        assert_prints(&new[0], "cluster balance --stop", "nothing moves");
+        assert_prints(&new[0], "cluster undrain 2", "node 2 is active again");
+        assert_prints(&new[0], "cluster balance --stop", "no reassignment is running");
         assert_prints(&first, "cluster remove 1", "node 1 has left");
         assert!(first.wait().1.contains("was removed"));
         new
@@ -269,9 +269,10 @@ fn a_first_version_directory_becomes_a_cluster_that_survives_its_removal() {
 
     second.ok(&["topic", "create", "new"]);
     second.produce(&["new"], "one\n");
-    assert_prints(&second, "cluster move new/0 --to 4", "--shrink");
-    assert_prints(&second, "cluster move new/0 --to 4:1 --shrink", "is there");
-    assert_prints(&second, "topic describe new", "led by 4 on 4:1");
+    assert_prints(&second, "cluster reassign new/0 --to 4", "--shrink");
+    assert_prints(&second, "cluster reassign new/0 --to 4:1 --shrink", "the reassignment has finished");
+    let moved = &second.json(&["topic", "describe", "new"])["partitions"][0];
+    assert_eq!((&moved["leader"], &moved["replicas"]), (&4.into(), &serde_json::json!([[4, 1]])));
     assert_prints(&second, "topic alter new --partitions 2 --replicas 3", "changed");
     assert_prints(&second, "cluster drain 3 --no-wait --json", "partitions_left");
     assert_prints(&second, "cluster drain 3", "no other node can take");

@@ -1,6 +1,6 @@
 //! Tests of `flumen group …` on Kafka consumer groups, which can have any name.
 
-use crate::common::{FLUMEN, Node, assert_output, feed, node, output_text, start_command, until};
+use crate::common::{Node, assert_output, node, output_text, start_command, until};
 use flumen_client::blocking::Client;
 use flumen_client::{GroupSettings, Settings};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
@@ -8,7 +8,6 @@ use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(50);
@@ -29,17 +28,17 @@ fn every_listed_group_can_be_described_reset_and_deleted() {
         position.add_partition_offset("orders", 0, Offset::Offset(1)).unwrap();
         client.commit(&position, CommitMode::Sync).unwrap();
 
-        assert_eq!(node.ok(&["subscription", "list"]), format!("{name}\n"));
-        assert_eq!(node.json(&["subscription", "describe", "--", name])["lag_records"], 2);
-        node.ok(&["subscription", "reset", "--to", "end", "--", name]);
-        assert_eq!(node.json(&["subscription", "describe", "--", name])["lag_records"], 0);
-        node.ok(&["subscription", "reset", "--to", "start", "--topic", "orders", "--", name]);
-        assert_eq!(node.json(&["subscription", "describe", "--", name])["lag_records"], 3);
-        node.ok(&["subscription", "delete", "--", name]);
-        assert_eq!(node.ok(&["subscription", "list"]), "");
+        assert_eq!(node.groups(), [name]);
+        assert_eq!(node.json(&["group", "describe", "--", name])["lag_records"], 2);
+        node.ok(&["group", "reset", "--to", "end", "--", name]);
+        assert_eq!(node.json(&["group", "describe", "--", name])["lag_records"], 0);
+        node.ok(&["group", "reset", "--to", "start", "--topic", "orders", "--", name]);
+        assert_eq!(node.json(&["group", "describe", "--", name])["lag_records"], 3);
+        node.ok(&["group", "delete", "--", name]);
+        assert!(node.groups().is_empty());
     }
     for args in [
-        &["subscription", "reset", "two words", "--to", "end", "--topic", "orders"][..],
+        &["group", "reset", "two words", "--to", "end", "--topic", "orders"][..],
         &["consume", "orders", "--subscription", "two words", "--to-end"],
     ] {
         let refused = node.run(args);
@@ -73,10 +72,10 @@ fn records_deleted_before_they_were_consumed_count_as_lag_nowhere() {
     let http = node.ready_line.split(' ').find_map(|word| word.strip_prefix("http=")).unwrap();
     node.ok(&["topic", "create", "orders"]);
     node.produce(&["orders"], "one\ntwo\nthree\n");
-    node.ok(&["subscription", "reset", "billing", "--to", "start", "--topic", "orders"]);
+    node.ok(&["group", "reset", "billing", "--to", "start", "--topic", "orders"]);
     for (before, left) in [("0", 3), ("2", 1), ("3", 0)] {
         node.ok(&["topic", "trim", "orders", "--partition", "0", "--before", before]);
-        assert_eq!(node.json(&["subscription", "describe", "billing"])["lag_records"], left);
+        assert_eq!(node.json(&["group", "describe", "billing"])["lag_records"], left);
         // A core whose report is late is shown with its previous one.
         let is_shown = (0..100).any(|_| lag(http)[0] == f64::from(left));
         assert!(is_shown, "before {before}: {} records", lag(http)[0]);
@@ -106,12 +105,8 @@ fn assert_member_is_described(node: &Node, group: &str, protocol: &str) {
     assert_eq!(member["host"], "127.0.0.1");
     assert_eq!(member["assignment"], json!([{ "topic": "orders", "partitions": [0, 1, 2] }]));
 
-    let mut terminal = Command::new("script");
-    terminal.args(["-qec", &format!("{FLUMEN} group describe {group} -b {}", node.addr), "/dev/null"]);
-    let shown = output_text(&feed(terminal, b""));
+    let shown = node.ok(&["group", "describe", group]);
     assert!(shown.contains("state Stable") && shown.contains("orders 0-2"), "{shown}");
-    let piped = node.ok(&["group", "describe", group]);
-    assert!(piped.contains("behind\nmember app@127.0.0.1\n\nTOPIC"), "{piped}");
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn a_scrape_shows_produced_records_and_consumer_lag() {
     // One partition is on a different shard than the groups, so the reports of several cores must be merged.
     node.ok(&["topic", "create", "orders", "--partitions", "2"]);
     node.produce(&["orders"], "one\ntwo\nthree\n");
-    node.ok(&["subscription", "reset", "billing", "--to", "start", "--topic", "orders"]);
+    node.ok(&["group", "reset", "billing", "--to", "start", "--topic", "orders"]);
     let refused = node.run(&["produce", "no such topic"]);
     assert!(!refused.status.success(), "{}", output_text(&refused));
 

@@ -83,10 +83,10 @@ struct Victim<'a> {
 
 impl Victim<'_> {
     fn command(&self) -> Command {
-        let backend = format!("host={}", self.backend);
+        let backend = format!("io_backend={}", self.backend);
         let spin = format!("spin_us={}", flumen_config::Config::default().spin_us);
         // The writers' largest batches bypass the journal.
-        let settings = [&backend, &spin, "segment_bytes=256KiB", "limits.write_once_bytes_min=32KiB"];
+        let settings = [&backend, &spin, "segment_bytes=256KiB", "limits.journal_bypass_bytes_min=32KiB"];
         start_command_with(self.data, &self.addr.to_string(), 2, &settings)
     }
 

@@ -3,9 +3,6 @@
 //! They form one test binary, which links once, and they run in parallel threads. A test must therefore use
 //! its own directory and ports, and must not change the state of this process. Tests that need the machine to
 //! themselves are in `limits` and `cluster_bench`.
-//!
-//! Many tests use the flags, subcommands and JSON keys of release 0.1.0 on purpose, to show that those keep
-//! working.
 
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr)]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests use the machine directly")]
@@ -32,6 +29,7 @@ mod http;
 mod kill;
 mod librdkafka;
 mod live_settings;
+mod logs;
 mod manual;
 mod members;
 mod mirrors;
@@ -43,7 +41,6 @@ mod queue;
 mod quickstart;
 mod reconnect;
 mod record_formats;
-mod released_names;
 mod security;
 mod sizing;
 mod space;

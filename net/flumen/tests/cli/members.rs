@@ -127,7 +127,7 @@ fn kafka_consumers_and_the_command_line_share_one_group() {
                     .map(|one| format!("{}\n", number(one.unwrap().payload().unwrap()))),
             );
             let group = node.json(&["group", "describe", "g"]);
-            group["lag_records"] == 0 && group["positions"].as_array().unwrap().len() == 4
+            group["lag_records"] == 0 && group["offsets"].as_array().unwrap().len() == 4
         });
         assert_output(&node.run(&["group", "reset", "g", "--to", "start"]), 64, "2 readers");
         send_signal(own.0.id(), "TERM");
@@ -145,10 +145,10 @@ fn a_second_consumer_of_a_subscription_is_warned_and_offsets_cannot_be_reset_und
     until("it reads", || node.json(&["group", "list"])["details"][0]["readers"] == 1);
     produce(&node, 1, 1);
     assert_output(&node.run(&["consume", "t", "--subscription", "s", "-e"]), 0, "another consumer");
-    assert_output(&node.run(&["subscription", "reset", "s", "--to", "start"]), 64, "running");
-    assert_output(&node.run(&["subscription", "delete", "s"]), 64, "running");
+    assert_output(&node.run(&["group", "reset", "s", "--to", "start"]), 64, "running");
+    assert_output(&node.run(&["group", "delete", "s"]), 64, "running");
     drop(first);
-    node.ok(&["subscription", "delete", "s"]);
+    node.ok(&["group", "delete", "s"]);
 }
 
 #[test]

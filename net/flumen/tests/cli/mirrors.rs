@@ -15,6 +15,6 @@ fn a_mirror_copies_the_groups_of_its_topics_unless_they_are_excluded() {
     for name in ["kept", "excluded"] {
         until("it is promoted", || copy.run(&["mirror", "promote", name]).status.success());
     }
-    assert_eq!(copy.ok(&["group", "list"]), "kept\n");
+    assert_eq!(copy.groups(), ["kept"]);
     assert_eq!(copy.ok(&["consume", "kept", "--group", "kept", "--to-end"]), "two\n");
 }

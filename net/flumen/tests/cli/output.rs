@@ -1,14 +1,12 @@
-//! Tests that each command's `--json` output has exactly the keys in `docs/reference/json.md`, plus their
-//! released names from `docs/reference/upgrading.md`.
+//! Tests that each command's `--json` output has exactly the keys in `docs/reference/json.md`.
 
 use crate::common::security::SecuredNode;
-use crate::common::{FLUMEN, Node, flumen, output_text};
+use crate::common::{FLUMEN, Node, feed, flumen, output_text};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 const DOCUMENT: &str = include_str!("../../../../docs/reference/json.md");
-const CHANGES: &str = include_str!("../../../../docs/reference/upgrading.md");
 
 /// The commands in the first cell of each table row, with the second cell.
 fn rows(page: &str) -> impl Iterator<Item = (String, &str)> {
@@ -19,19 +17,9 @@ fn rows(page: &str) -> impl Iterator<Item = (String, &str)> {
     })
 }
 
-/// The keys of each command at any depth, under their documented and their released names.
+/// The keys of each command at any depth.
 fn documented() -> BTreeMap<String, BTreeSet<String>> {
-    let mut commands: BTreeMap<String, BTreeSet<String>> =
-        rows(DOCUMENT).map(|(command, keys)| (command, quoted(keys).collect())).collect();
-    for (command, renames) in rows(CHANGES) {
-        let Some(keys) = commands.get_mut(&command) else { continue };
-        for (old, new) in renames.split(", ").filter_map(|rename| rename.split_once(" → ")) {
-            if quoted(new).next().is_some_and(|new| keys.contains(&new)) {
-                keys.extend(quoted(old));
-            }
-        }
-    }
-    commands
+    rows(DOCUMENT).map(|(command, keys)| (command, quoted(keys).collect())).collect()
 }
 
 /// The spans of `text` that are in backticks.
@@ -157,8 +145,9 @@ fn every_command_prints_exactly_the_keys_that_are_documented() {
     let mut found: Value =
         serde_json::from_slice(&check.stdout).unwrap_or_else(|_| panic!("{}", output_text(&check)));
     // An intact directory has no such entries. corruption.rs checks those of a corrupt one.
-    let place = serde_json::json!({"file": "", "position": 0, "description": "", "what": "", "topic": "", "partition": 0});
-    assert!(found["corruptions"].is_array() && found["damage"].is_array(), "{found}");
+    let place =
+        serde_json::json!({"file": "", "position": 0, "description": "", "topic": "", "partition": 0});
+    assert!(found["corruptions"].is_array(), "{found}");
     found["corruptions"] = Value::Array(vec![place]);
     found["partitions"][0]["lost"] = serde_json::json!([{"from": 0, "to": 1}]);
     see("check", &found);
@@ -169,4 +158,26 @@ fn every_command_prints_exactly_the_keys_that_are_documented() {
     }
     let unseen: Vec<&String> = documented.keys().filter(|command| !printed.contains_key(*command)).collect();
     assert_eq!(unseen, ["config", "expand", "quickstart", "repair"], "tested elsewhere");
+}
+
+#[test]
+fn a_pipe_gets_the_same_text_as_a_terminal() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start(directory.path());
+    node.ok(&["topic", "create", "jobs", "--queue"]);
+    for (command, word) in [
+        ("queue stats", " acquired "),
+        ("group reset g --topic jobs --to start", "OFFSET"),
+        ("group list", "MEMBERS"),
+        ("group describe g", "LAG TIME"),
+        ("topic describe jobs", "ISR"),
+        ("config", "\nio_backend = "),
+    ] {
+        let mut terminal = Command::new("script");
+        terminal.args(["-qec", &format!("{FLUMEN} {command} -b {} 2>/dev/null", node.addr), "/dev/null"]);
+        let shown = output_text(&feed(terminal, b""));
+        let piped = node.ok(&Vec::from_iter(command.split(' ')));
+        assert!(piped.contains(word), "{piped}");
+        assert_eq!(Vec::from_iter(piped.split_whitespace()), Vec::from_iter(shown.split_whitespace()));
+    }
 }

@@ -43,7 +43,7 @@ fn listing(directory: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
 
 fn assert_intact(output: &Output) {
     assert_eq!(output.status.code(), Some(0), "{}", output_text(output));
-    assert!(output_text(output).contains("whole: every checksum holds"), "{}", output_text(output));
+    assert!(output_text(output).contains("ok: all checksums match"), "{}", output_text(output));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_node_that_may_not_use_io_uring_keeps_every_acked_record() {
     let mut check = Command::new(FLUMEN);
     assert_intact(&caged(check.arg("check").arg(&data)).output().unwrap());
     let mut ring = start_command_with(&data, "127.0.0.1:0", 2, &[]);
-    let refused = caged(ring.args(["--host", "ring"])).output().unwrap();
+    let refused = caged(ring.args(["--io-backend", "ring"])).output().unwrap();
     assert!(!refused.status.success() && crate::common::output_text(&refused).contains("io_uring_setup"));
 }
 
@@ -141,7 +141,7 @@ fn a_node_runs_where_no_space_can_be_reserved_and_says_so_once() {
         }
         for backend in ["ring", "glommio", "plain"] {
             let data = disk.join("ext3").join(backend);
-            let backend = format!("host={backend}");
+            let backend = format!("io_backend={backend}");
             let node = Node::start_with(&data, 1, &[&backend]);
             node.ok(&["topic", "create", "orders"]);
             node.produce(&["orders"], &numbers(1, 20_000));

@@ -31,7 +31,7 @@ fn records_consumed_by_the_queues_own_group_are_deleted_and_none_is_skipped_impl
     }
     assert_eq!(node.ok(&["consume", "jobs", "--from", "start", "--to-end"]), "three\n");
 
-    let refused = node.run(&["subscription", "reset", "jobs", "--to", "end", "--topic", "jobs"]);
+    let refused = node.run(&["group", "reset", "jobs", "--to", "end", "--topic", "jobs"]);
     assert_eq!(refused.status.code(), Some(64), "{}", output_text(&refused));
     assert!(output_text(&refused).contains("flumen queue purge jobs"), "{}", output_text(&refused));
     assert_eq!(node.ok(&["queue", "purge", "jobs"]), "deleted 1 record of jobs\n");
@@ -61,16 +61,16 @@ fn shell_workers_process_each_record_once_and_failed_records_are_dead_lettered()
         "queue.deliveries.max=2",
     ]);
     node.produce(&["jobs"], "one\ntwo\nthree\nbroken\nbad\n");
-    assert_eq!(node.ok(&["queue", "take", "jobs", "--count", "2"]), "one\ntwo\n");
+    assert_eq!(node.ok(&["queue", "consume", "jobs", "--count", "2"]), "one\ntwo\n");
     let stats = node.json(&["queue", "stats", "jobs"]);
-    assert_eq!((&stats["queues"][0]["ready"], &stats["queues"][0]["lent"]), (&3.into(), &0.into()));
+    assert_eq!((&stats["queues"][0]["ready"], &stats["queues"][0]["acquired"]), (&3.into(), &0.into()));
 
     let done = directory.path().join("done");
     let command = format!(
         "read -r job; case $job in bad) exit 100;; broken) exit 1;; esac; echo \"$job\" >> {}",
         done.display()
     );
-    node.ok(&["queue", "take", "jobs", "--idle", "2", "--exec", &command]);
+    node.ok(&["queue", "consume", "jobs", "--idle", "2", "--exec", &command]);
     assert_eq!(std::fs::read_to_string(&done).unwrap(), "three\n");
     for _ in 0..600 {
         if node.json(&["queue", "stats", "jobs"])["queues"][0]["dead"] == 0 {
@@ -78,11 +78,11 @@ fn shell_workers_process_each_record_once_and_failed_records_are_dead_lettered()
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    let dead = node.ok(&["queue", "dead", "jobs"]);
+    let dead = node.ok(&["queue", "dead-letters", "jobs"]);
     let mut dead: Vec<&str> = dead.lines().collect();
     dead.sort_unstable();
     assert_eq!(dead, ["bad", "broken"]);
-    let refused = node.run(&["queue", "take", "nothing"]);
+    let refused = node.run(&["queue", "consume", "nothing"]);
     assert!(output_text(&refused).contains("topic nothing does not exist"), "{}", output_text(&refused));
 }
 
@@ -130,7 +130,7 @@ fn count(node: &Node, state: &str) -> u64 {
 
 /// Starts a worker that appends what it prints to `output`.
 fn worker(node: &Node, args: &[&str], output: &Path) -> ChildGuard {
-    let mut command = node.command(&[&["queue", "take", "jobs"], args].concat());
+    let mut command = node.command(&[&["queue", "consume", "jobs"], args].concat());
     ChildGuard(command.stdout(std::fs::File::create(output).unwrap()).stderr(Stdio::null()).spawn().unwrap())
 }
 
@@ -146,12 +146,14 @@ fn a_command_that_cannot_start_stops_the_worker_and_uses_no_delivery_attempt() {
     node.ok(&["topic", "create", "jobs", "--queue", "--set", "queue.deliveries.max=1"]);
     node.produce(&["jobs"], "1\n2\n");
     for command in ["./typo.sh", "./typo.sh | cat", "read job; ./typo.sh"] {
-        let stopped = node.run(&["queue", "take", "jobs", "--count", "2", "--exec", command]);
+        let stopped = node.run(&["queue", "consume", "jobs", "--count", "2", "--exec", command]);
         assert_eq!(stopped.status.code(), Some(64), "{command}: {}", output_text(&stopped));
         assert_eq!(count(&node, "ready"), 2, "{command}");
     }
-    node.ok(&["queue", "take", "jobs", "--count", "1", "--exec", "sh -c ./typo.sh"]);
-    until("a command that started has used up the delivery", || node.ok(&["queue", "dead", "jobs"]) == "1\n");
+    node.ok(&["queue", "consume", "jobs", "--count", "1", "--exec", "sh -c ./typo.sh"]);
+    until("a command that started has used up the delivery", || {
+        node.ok(&["queue", "dead-letters", "jobs"]) == "1\n"
+    });
 }
 
 #[test]
@@ -198,9 +200,9 @@ fn a_busy_worker_releases_unstarted_records_without_using_a_delivery_attempt() {
 fn reject_all(node: &Node, count: u32) {
     node.ok(&["topic", "create", "jobs", "--queue", "--partitions", "2"]);
     node.produce(&["jobs", "--key", "key", "--header", "trace=7"], &numbers(1, count));
-    node.ok(&["queue", "take", "jobs", "--count", &count.to_string(), "--exec", "exit 100"]);
+    node.ok(&["queue", "consume", "jobs", "--count", &count.to_string(), "--exec", "exit 100"]);
     until("all dead letters are written", || {
-        node.ok(&["queue", "dead", "jobs"]).lines().count() == count as usize
+        node.ok(&["queue", "dead-letters", "jobs"]).lines().count() == count as usize
     });
 }
 
@@ -211,16 +213,16 @@ fn redrive_restores_each_job_once_and_keeps_dead_letters_that_the_queue_refuses(
     node.ok(&["topic", "alter", "jobs", "--set", "retention.bytes=1", "--set", "max.message.bytes=1024"]);
     let refused = node.run(&["queue", "redrive", "jobs"]);
     assert!(!refused.status.success(), "{}", output_text(&refused));
-    let dead = node.ok(&["queue", "dead", "jobs"]).lines().count() as u64;
+    let dead = node.ok(&["queue", "dead-letters", "jobs"]).lines().count() as u64;
     assert!(dead > 0 && dead + count(&node, "ready") == 20, "{dead} dead letters");
 
     node.ok(&["topic", "alter", "jobs", "--unset", "retention.bytes"]);
     assert_eq!(node.json(&["queue", "redrive", "jobs"])["records"], dead);
     assert_eq!(node.json(&["queue", "redrive", "jobs"])["records"], 0);
-    assert_eq!(node.ok(&["subscription", "list"]), "");
-    let first = node.json(&["queue", "take", "jobs", "--count", "1"]);
+    assert!(node.groups().is_empty());
+    let first = node.json(&["queue", "consume", "jobs", "--count", "1"]);
     assert_eq!((&first["key"], first["headers"].as_array().unwrap().len()), (&"key".into(), 1), "{first}");
-    let rest = node.ok(&["queue", "take", "jobs", "--count", "19"]);
+    let rest = node.ok(&["queue", "consume", "jobs", "--count", "19"]);
     assert_eq!(sorted(&format!("{rest}{}\n", first["value"].as_str().unwrap())), Vec::from_iter(1..=20));
     assert_eq!(count(&node, "ready"), 0);
 }
@@ -257,12 +259,12 @@ fn a_redrive_that_is_interrupted_after_its_append_adds_no_duplicates() {
     reject_all(&node, 3);
     let proxy = proxy_that_cuts_a_trim(node.addr).to_string();
     assert!(!crate::common::flumen(&["queue", "redrive", "jobs", "--server", &proxy]).status.success());
-    assert_eq!((count(&node, "ready"), node.ok(&["queue", "dead", "jobs"]).lines().count()), (3, 3));
+    assert_eq!((count(&node, "ready"), node.ok(&["queue", "dead-letters", "jobs"]).lines().count()), (3, 3));
     // Two at once: one waits for the other.
     let runs =
         [(); 2].map(|()| node.command(&["queue", "redrive", "jobs"]).stdout(Stdio::null()).spawn().unwrap());
     runs.into_iter().for_each(|mut run| _ = run.wait().unwrap());
-    assert_eq!((count(&node, "ready"), node.ok(&["queue", "dead", "jobs"])), (3, String::new()));
+    assert_eq!((count(&node, "ready"), node.ok(&["queue", "dead-letters", "jobs"])), (3, String::new()));
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn three_subscribers_receive_every_line_and_the_data_is_kept() {
     ] {
         assert!(text.contains(wanted), "{wanted} is not in:\n{text}");
     }
-    for row in ["ack ", "floor "] {
+    for row in ["ack ", "baseline "] {
         let row = text.lines().find(|line| line.starts_with(row)).unwrap();
         assert!(row.contains("p50") && row.contains("p99.9"), "{row}");
     }
@@ -64,7 +64,7 @@ fn an_earlier_quickstart_in_the_directory_is_left_alone() {
         let output = quickstart(directory.path(), &args);
         assert_eq!(output.status.code(), Some(0), "{}", output_text(&output));
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-        assert_eq!((&report["topic"], &report["whole"]), (&topic.into(), &true.into()));
+        assert_eq!((&report["topic"], &report["ok"]), (&topic.into(), &true.into()));
         assert_eq!((&report["lines"], &report["records"]), (&600.into(), &600.into()));
         assert_eq!(report["subscribers"].as_array().unwrap().len(), 3);
     }
@@ -76,7 +76,7 @@ fn a_quickstart_that_keeps_running_serves_clients_and_survives_kill_9() {
     let file = log(directory.path());
     let data = directory.path().join("data");
     let mut command = Command::new(FLUMEN);
-    command.args(["quickstart", "--stay", "--lines", "600", "--data"]).arg(&data).arg(&file);
+    command.args(["quickstart", "--keep-running", "--lines", "600", "--data"]).arg(&data).arg(&file);
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
     let mut out = BufReader::new(child.stdout.take().unwrap());
     let mut text = String::new();
@@ -97,7 +97,7 @@ fn a_quickstart_that_keeps_running_serves_clients_and_survives_kill_9() {
 fn a_quickstart_that_keeps_running_stops_cleanly_on_a_signal() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new(FLUMEN);
-    command.args(["quickstart", "--stay", "--lines", "300"]).arg(log(directory.path()));
+    command.args(["quickstart", "--keep-running", "--lines", "300"]).arg(log(directory.path()));
     command.current_dir(directory.path()).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut out = BufReader::new(child.stdout.take().unwrap());

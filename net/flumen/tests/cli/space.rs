@@ -92,7 +92,7 @@ fn assert_full(node: &Node, errors: &[Error]) {
     let sentence = String::from_utf8(refused.stderr).unwrap();
     assert!(sentence.contains("error: ") && sentence.contains("disk is full at /"), "{sentence}");
     let topics = node.json(&["topic", "list"]);
-    let states = topics["topics"].as_array().unwrap().iter().map(|topic| &topic["state"]);
+    let states = topics["topics"].as_array().unwrap().iter().map(|topic| &topic["health"]);
     assert!(states.clone().all(|state| state == "full"), "{topics}");
 }
 
@@ -112,7 +112,7 @@ fn everything_else_works(node: &Node, acked: &[usize]) {
     assert_records(node, "big", acked, 0);
     let some = node.ok(&["consume", "big", "--subscription", "s", "--from", "start", "--count", "10"]);
     assert_eq!(some.lines().count(), 10);
-    assert_eq!(node.json(&["subscription", "describe", "s"])["positions"][0]["offset"], 10);
+    assert_eq!(node.json(&["group", "describe", "s"])["offsets"][0]["offset"], 10);
     node.ok(&["topic", "trim", "big", "--partition", "0", "--before", "5"]);
     assert_records(node, "big", acked, 5);
     node.ok(&["topic", "create", "empty", "--partitions", "3"]);
@@ -180,7 +180,7 @@ fn a_disk_filled_with_records_rejects_more_serves_all_and_recovers_after_a_delet
         assert_checks(&data);
         let node = Node::start_with(&data, 1, &settings);
         assert_records(&node, "big", &big.acked, 5);
-        assert_eq!(node.json(&["subscription", "describe", "s"])["positions"][0]["offset"], 10);
+        assert_eq!(node.json(&["group", "describe", "s"])["offsets"][0]["offset"], 10);
         node.kill();
         assert_checks(&data);
     });
@@ -204,7 +204,7 @@ fn commit_for_two_turns(node: &Node) {
     let mut connection = RawConnection::connect(node.addr, Some(ShardId(0))).unwrap();
     let topic =
         Client::new(&node.addr.to_string(), Settings::default()).admin().unwrap().topic("big").unwrap();
-    let turns = |node: &Node| node.json(&["status"])["shards"][0]["journal"]["turns"].as_u64().unwrap();
+    let turns = |node: &Node| node.json(&["status"])["shards"][0]["journal"]["wraps"].as_u64().unwrap();
     let before = turns(node);
     let mut count = 0;
     while turns(node) < before + 2 {

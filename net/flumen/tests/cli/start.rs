@@ -77,7 +77,7 @@ fn a_standalone_nodes_directory_is_refused_as_an_initial_cluster_member_and_stay
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let form = format!("1={free},2=127.0.0.2:1,3=127.0.0.3:1");
     let mut command = start_command(directory.path(), "127.0.0.1:0");
-    let mut child = command.args(["--peer", &free, "--form", &form]).spawn().unwrap();
+    let mut child = command.args(["--peer", &free, "--initial-cluster", &form]).spawn().unwrap();
     // A node that was accepted would wait for the others forever.
     for _ in 0..12_000 {
         if child.try_wait().unwrap().is_some() {
@@ -146,7 +146,7 @@ fn a_missing_mount_is_not_formatted_and_is_a_temporary_failure() {
     fs::write(at("noted/NOT-MOUNTED"), "").unwrap();
     for backend in BACKENDS {
         for name in ["empty", "noted", "missing"] {
-            let output = refused(&at(name), &["--require-existing", "--host", backend]);
+            let output = refused(&at(name), &["--require-existing", "--io-backend", backend]);
             assert_eq!(output.status.code(), Some(75), "{backend}, {name}: {}", output_text(&output));
             assert!(output_text(&output).contains("require_existing"), "{}", output_text(&output));
         }
@@ -245,7 +245,7 @@ fn a_parent_filesystem_that_cannot_fsync_directories_does_not_prevent_a_start() 
 #[test]
 fn a_subcommand_without_a_node_fails_immediately() {
     // Nothing listens on port 1 of a machine that runs tests.
-    for subcommand in [&["status"][..], &["topic", "list"], &["consume", "t"], &["subscription", "list"]] {
+    for subcommand in [&["status"][..], &["topic", "list"], &["consume", "t"], &["group", "list"]] {
         let output =
             Command::new(FLUMEN).args(["--server", "127.0.0.1:1"]).args(subcommand).output().unwrap();
         assert_eq!(output.status.code(), Some(69), "{subcommand:?}: {}", output_text(&output));

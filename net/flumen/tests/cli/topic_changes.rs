@@ -146,5 +146,5 @@ fn describe_has_the_partitions_first_and_fits_100_columns_only_on_a_terminal() {
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
     assert!(text.find("PARTITION  LEADER  REPLICAS  ISR").unwrap() < text.find("SETTING").unwrap());
     let piped = node.ok(&["topic", "describe"]);
-    assert!(piped.find("MEANING").unwrap() < piped.find("PARTITION  SHARD  GROUP").unwrap());
+    assert!(piped.starts_with(&"n".repeat(120)), "{piped}");
 }

@@ -127,7 +127,7 @@ fn deleting_several_topics_needs_confirmation_and_a_dry_run_changes_nothing() {
         node.ok(&words(&format!("group reset g {line}")));
         assert_eq!(node.json(&words("group list"))["details"][0]["lag_records"], lag, "{line}");
     }
-    assert!(node.ok(&words("group list --long")).contains("MEMBERS"));
+    assert!(node.ok(&words("group list")).contains("MEMBERS"));
     assert_eq!(node.ok(&words("topic rm * --yes")), "deleted tx\n");
 }
 

@@ -89,7 +89,7 @@ impl Cluster {
         let all: Vec<_> =
             own.iter().chain(&self.settings).map(String::as_str).chain(settings.iter().copied()).collect();
         let mut command = start_command_with(&self.data(id), native, 1, &all);
-        command.args(["--peer", peer, "--form", &members.join(",")]);
+        command.args(["--peer", peer, "--initial-cluster", &members.join(",")]);
         command
     }
 

@@ -207,6 +207,11 @@ impl Node {
         serde_json::from_str(&self.ok(&[&["--json"], args].concat())).unwrap()
     }
 
+    /// The names of the consumer groups and subscriptions.
+    pub fn groups(&self) -> Vec<String> {
+        serde_json::from_value(self.json(&["group", "list"])["groups"].take()).unwrap()
+    }
+
     /// Runs a subcommand with text on standard input.
     pub fn feed(&self, args: &[&str], input: &[u8]) -> Output {
         feed(self.command(args), input)

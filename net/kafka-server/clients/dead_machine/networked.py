@@ -26,7 +26,7 @@ class NetworkedNode(Node):
         for arguments in "link set lo up", f"addr add {host}/24 dev eth0", "link set eth0 up":
             ip(arguments, self.inside)
         form = ",".join(f"{number}={one}:9700" for number, one in enumerate(HOSTS, 1))
-        super().__init__(f"{host}:9092", f"peer={host}:9700", f"form={form}", *settings, native=f"{host}:9644", waits=False)
+        super().__init__(f"{host}:9092", f"peer={host}:9700", f"initial_cluster={form}", *settings, native=f"{host}:9644", waits=False)
 
     def launch(self):
         secret = Path(self.directory.name, "secret")

@@ -126,7 +126,7 @@ def partitions_are_reassigned_to_a_new_broker_and_leaders_elected(client, node):
         cluster.flumen("produce", "lines", given="".join(f"{line}\n" for line in lines))
         kafka, peer = free_addresses(2)
         cluster.nodes.append(Node(kafka, f"peer={peer}", f"join={cluster.peers[0]}"))
-        assert soon(lambda: "away" not in cluster.flumen("cluster", "status"))
+        assert soon(lambda: "offline" not in cluster.flumen("cluster", "status"))
         reassign, file = f"{TOOLS}.reassign.ReassignPartitionsCommand", own_file(node, "/moves.json")
         file.write_text(json.dumps({"version": 1, "topics": [{"topic": "lines"}]}))
         plan = tool(cluster, reassign, "--generate", "--topics-to-move-json-file", str(file), "--broker-list", "2,3,4")

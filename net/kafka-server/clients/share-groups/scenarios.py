@@ -89,7 +89,7 @@ def groups_start_at_every_offset_of_a_compacted_partition(client: Confluent, nod
 
 
 def three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills(client: Confluent, node: Node | Cluster) -> None:
-    """Beside the two, `flumen queue take`. It prints a record before it accepts it, and says nothing of the answer."""
+    """Beside the two, `flumen queue consume`. It prints a record before it accepts it, and says nothing of the answer."""
     client.create("jobs", 3, QUEUE | {"queue.deliveries.max": "100", "queue.lock.ms": "10000"})
     seen: dict[str, list[str]] = {name: [] for name in [*COMMANDS, "native"]}
     settled: list[str] = []
@@ -109,7 +109,7 @@ def three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills(clie
 
     def work() -> None:
         while not over.is_set():
-            take = [FLUMEN, "queue", "take", "jobs", "--count", "50", "--idle", "1", "--server", node.native]
+            take = [FLUMEN, "queue", "consume", "jobs", "--count", "50", "--idle", "1", "--server", node.native]
             gone = set(settled)
             taken = subprocess.run(take, capture_output=True, text=True).stdout.split()
             assert gone.isdisjoint(taken), f"{gone.intersection(taken)} came again"

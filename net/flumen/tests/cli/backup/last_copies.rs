@@ -104,7 +104,7 @@ fn a_node_that_joins_a_restored_one_keeps_the_restored_records() {
     let peer = free();
     let (first, second) =
         (start("copy", &["--peer", &peer]), start("2", &["--peer", &free(), "--join", &peer]));
-    first.ok(&["cluster", "move", "ledger/0", "--to", "2", "--shrink"]);
+    first.ok(&["cluster", "reassign", "ledger/0", "--to", "2", "--shrink"]);
     until("the new leader holds the records back", || {
         second.json(&["status"])["shards"]
             .as_array()

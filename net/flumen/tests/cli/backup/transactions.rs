@@ -66,11 +66,11 @@ fn jobs_that_leave_a_queue_during_a_run_are_restored() {
     node.ok(&["topic", "create", "jobs", "--queue"]);
     node.produce(&["jobs"], &format!("{}\n", "x".repeat(100_000)).repeat(60));
     let mut run = start_backup(&node, &copy);
-    node.ok(&["queue", "take", "jobs", "-n", "60"]);
+    node.ok(&["queue", "consume", "jobs", "-n", "60"]);
     assert!(run.0.wait().unwrap().success());
     let restored = Node::start(&copy);
     assert_eq!(restored.json(&["topic", "describe", "jobs"])["partitions"][0]["records"], 60);
-    assert_eq!(restored.ok(&["queue", "take", "jobs", "-n", "60"]).lines().count(), 60);
+    assert_eq!(restored.ok(&["queue", "consume", "jobs", "-n", "60"]).lines().count(), 60);
 }
 
 #[test]

@@ -42,11 +42,13 @@ fn no_other_node_may_restart_while_one_is_down_or_catching_up() {
     assert_eq!((probe(&cluster, 2, "/clusterz"), probe(&cluster, 2, "/restartz")), (503, 503));
     cluster.node(1).produce(&["orders"], &("x".repeat(100_000) + "\n").repeat(80));
 
-    cluster.start_nodes(&[3], &["limits.fill_bytes_per_second=1KiB"]);
+    cluster.start_nodes(&[3], &["limits.catch_up_bytes_per_second=1KiB"]);
     let third = || cluster.node(1).json(&["cluster", "status"])["nodes"][2].clone();
     until("only older records are missing", || {
         let node = third();
-        node["records_missing"].as_u64() > Some(0) && node["entries_behind_max"] == 0 && node["away"] == false
+        node["records_missing"].as_u64() > Some(0)
+            && node["entries_behind_max"] == 0
+            && node["offline"] == false
     });
     assert!(third()["behind"].as_u64() > Some(0) && third()["out_of_sync"].as_u64() > Some(0));
     assert_eq!((check(cluster.node(1), &["--restart", "2"]), probe(&cluster, 1, "/restartz")), (75, 503));
@@ -71,7 +73,7 @@ fn an_isolated_node_fails_the_check_and_shows_unknown_values_as_unknown() {
     let node = cluster.node(1);
     node.ok(&["topic", "create", "orders"]);
     node.produce(&["orders"], "one\ntwo\n");
-    node.ok(&["subscription", "reset", "billing", "--to", "start", "--topic", "orders"]);
+    node.ok(&["group", "reset", "billing", "--to", "start", "--topic", "orders"]);
     wait_healthy(&cluster);
     for id in [2, 3] {
         send_signal(cluster.node(id).pid(), "STOP");
@@ -86,7 +88,7 @@ fn an_isolated_node_fails_the_check_and_shows_unknown_values_as_unknown() {
     let status = node.json(&["cluster", "status"]);
     assert_eq!((&status["healthy"], &status["stopped"]), (&false.into(), &1.into()));
     assert_eq!(row(&node.ok(&["topic", "list"]), "orders")[2..4], ["?"; 2]);
-    assert_eq!(row(&node.ok(&["topic", "describe", "orders"]), "0")[3..7], ["?"; 4]);
+    assert_eq!(row(&node.ok(&["topic", "describe", "orders"]), "0")[5..], ["?"; 4]);
     let listed = &node.json(&["topic", "list"])["topics"][0];
     assert_eq!((&listed["records"], &listed["partitions_unavailable"]), (&0.into(), &1.into()));
     for id in [2, 3] {
@@ -122,7 +124,7 @@ fn the_tools_show_node_ids_all_replicas_and_topics_at_risk() {
 
     // The only replica of a partition goes offline, so the consumer's lag is unknown.
     node.produce(&["one", "--acks", "leader"], "record\n");
-    node.ok(&["subscription", "reset", "billing", "--to", "start", "--topic", "one"]);
+    node.ok(&["group", "reset", "billing", "--to", "start", "--topic", "one"]);
     let holder = replicas("one")[0][0].as_u64().unwrap() as usize;
     let all_metrics = |cluster: &Cluster, ids: &[usize]| -> String {
         ids.iter().map(|id| http_request(&cluster.addresses(*id).http, "GET /metrics").1).collect()
@@ -134,7 +136,7 @@ fn the_tools_show_node_ids_all_replicas_and_topics_at_risk() {
         all_metrics(&cluster, &left).contains("unknown_partitions{group=\"billing\"} 1")
     });
     let node = cluster.node(left[0]);
-    assert_eq!(row(&node.ok(&["group", "list", "--long"]), "billing")[3], "?");
+    assert_eq!(row(&node.ok(&["group", "list"]), "billing")[3], "?");
     assert_eq!(row(&node.ok(&["group", "describe", "billing"]), "one")[2..6], ["0", "?", "?", "?"]);
 }
 
@@ -153,7 +155,7 @@ fn mismatched_defaults_held_deletions_and_future_timestamps_are_shown() {
     }
     producer.flush(Duration::from_secs(60)).unwrap();
     // The leader's own default must be one that deletes the old record.
-    until("node 1 leads", || node.run(&["cluster", "move", "old/0", "--to", "1,2,3"]).status.success());
+    until("node 1 leads", || node.run(&["cluster", "reassign", "old/0", "--to", "1,2,3"]).status.success());
 
     until("the status has all three", || {
         let status = node.json(&["cluster", "status"]);

@@ -16,7 +16,7 @@ fn the_lag_metric_counts_partitions_without_a_commit_as_describe_does() {
     node.ok(&["topic", "create", "orders"]);
     node.produce(&["orders"], "read\n");
     node.ok(&["consume", "orders", "--group", "billing", "--from", "start", "--to-end"]);
-    node.ok(&["subscription", "reset", "chosen", "--to", "end", "--topic", "orders"]);
+    node.ok(&["group", "reset", "chosen", "--to", "end", "--topic", "orders"]);
     node.ok(&["topic", "alter", "orders", "--partitions", "2"]);
     node.produce(&["orders", "--partition", "1"], "a\nb\nc\n");
     let metrics = request_until(http_of(&node), "GET /metrics", |_, metrics| metrics.contains("billing"));
@@ -39,7 +39,7 @@ fn control_characters_in_a_group_name_reach_pipes_but_not_terminals() {
     position.add_partition_offset("orders", 0, Offset::Offset(0)).unwrap();
     client.commit(&position, CommitMode::Sync).unwrap();
 
-    assert_eq!(node.ok(&["group", "list"]), format!("{NAME}\n"));
+    assert_eq!(node.groups(), [NAME]);
     assert_eq!(node.json(&["group", "describe", NAME])["name"], NAME);
     // The last one is an error message.
     for args in ["list", "list --json", "describe \"$NAME\"", "delete \"$NAME\"", "describe \"$NAME\""] {

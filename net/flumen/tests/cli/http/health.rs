@@ -51,12 +51,16 @@ fn every_view_shows_the_effects_of_a_dead_node_and_of_its_return() {
     wait_for_status(node, "plain", "under_replicated");
     wait_for_status(node, "strict", "under_min_isr");
     wait_for_status(node, "single", "unavailable");
-    until("the replica is marked, and the released key keeps its values", || {
+    until("the replica is marked, and `health` ignores it", || {
         let row = partition(node, "strict");
         json!([row["isr"], row["offline_replicas"], row["health"]]) == json!([alive, [dead], "healthy"])
     });
     assert_eq!(partition(node, "single")["isr"], Value::Null);
-    assert_output(&node.run(&["topic", "describe", "plain"]), 0, &format!(", offline {dead}"));
+    assert_output(
+        &node.run(&["topic", "describe", "plain"]),
+        0,
+        &format!("partition 0: offline replicas {dead}"),
+    );
     let top = node.ok(&["top", "--interval", "100ms"]);
     assert!(top.lines().any(|row| row.split_whitespace().take(2).eq([&dead.to_string(), "?"])), "{top}");
     assert_output(&node.run(&["cluster", "health"]), 75, "not healthy");
@@ -80,7 +84,7 @@ fn every_view_shows_the_effects_of_a_dead_node_and_of_its_return() {
 
 #[test]
 fn a_replica_that_is_being_added_is_not_missing() {
-    let cluster = Cluster::start(&["cache_bytes=1MiB", "limits.fill_bytes_per_second=1KiB"]);
+    let cluster = Cluster::start(&["cache_bytes=1MiB", "limits.catch_up_bytes_per_second=1KiB"]);
     let node = cluster.node(1);
     node.ok(&["topic", "create", "t", "--replicas", "1"]);
     node.produce(&["t"], &("x".repeat(100_000) + "\n").repeat(80));

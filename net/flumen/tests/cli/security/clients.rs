@@ -66,7 +66,7 @@ fn every_client_subcommand_logs_in() {
     node.ok(&["topic", "alter", "orders", "--partitions", "2"]);
     assert_eq!(node.json(&["topic", "describe", "orders"])["partitions"].as_array().unwrap().len(), 2);
     assert!(node.ok(&["group", "describe", "s"]).contains("orders"));
-    assert!(node.ok(&["group", "list"]).contains('s'));
+    assert!(node.groups().iter().any(|group| group == "s"));
     node.ok(&["status"]);
 
     node.ok(&["topic", "create", "jobs", "--queue"]);

@@ -52,7 +52,7 @@ impl ClientCa {
 #[test]
 fn a_revocation_closes_open_connections_and_a_bad_list_changes_nothing() {
     let ca = ClientCa::new();
-    let SecuredNode { node, files } = ca.start(&["log_level=off"]);
+    let SecuredNode { node, files } = ca.start(&["log_level=off,flumen_access::audit=off"]);
     let folders = ["stolen", "kept"].map(|name| ca.client(&files, name, "/CN=app", "DNS:a"));
     let connect = |folder: &PathBuf| {
         RawConnection::connect_secure(

@@ -55,7 +55,7 @@ fn state(node: &Node) -> Vec<String> {
             topic["partitions"].as_array().unwrap().iter().map(|one| one["records"].as_u64().unwrap());
         format!("{} {} {:?}", topic["name"], topic["settings"], Vec::from_iter(records))
     });
-    topics.chain(["group", "user", "acl", "quota"].map(|kind| node.ok(&[kind, "list"]))).collect()
+    topics.chain(node.groups()).chain(["user", "acl", "quota"].map(|kind| node.ok(&[kind, "list"]))).collect()
 }
 
 #[test]
