@@ -53,7 +53,7 @@
 //! [`model::Error::end_offset`] is the real end. Only `Timeout` leaves the outcome unknown. After any
 //! failure, all later records for that partition fail without being sent, until the application calls
 //! `resume`.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 pub mod blocking;
 pub mod core;

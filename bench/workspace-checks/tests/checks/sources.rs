@@ -7,7 +7,8 @@ use flumen_workspace_checks::rust_text::{code_lines, functions, without_tests, w
 const C_LIBRARY: &str = "net/client-c/src/";
 
 /// Other files outside `engine/io` that may use `unsafe`, each with its reason.
-const UNSAFE: [(&str, &str); 4] = [
+const UNSAFE: [(&str, &str); 5] = [
+    ("net/client/src/nonblocking/dns.rs", "c-ares reports its sockets as raw descriptors"),
     ("net/security/kerberos/src/library.rs", "it calls the system's GSSAPI library"),
     ("bench/src/sys.rs", "the harness pins threads and waits finer than a clock tick, outside any node"),
     ("replication/tests/memory.rs", "a counting allocator measures what a replica takes"),
@@ -137,7 +138,9 @@ fn every_crate_except_engine_io_forbids_unsafe() {
     };
     let excused = |path: &str| path == "engine/io/src/lib.rs" || path.starts_with(C_LIBRARY);
     // A crate with a listed exception uses `deny`, so that the one file can allow it.
-    let denies = |path: &str| ["bench/src/lib.rs", "net/security/kerberos/src/lib.rs"].contains(&path);
+    let denies = |path: &str| {
+        ["bench/src/lib.rs", "net/client/src/lib.rs", "net/security/kerberos/src/lib.rs"].contains(&path)
+    };
     let mut findings = Vec::new();
     for (source, parts) in rust().into_iter().filter(|(source, _)| root(&source.path)) {
         let wanted = if denies(&source.path) { "#![deny(unsafe_code)]" } else { "#![forbid(unsafe_code)]" };

@@ -37,24 +37,22 @@ impl Socket {
         }
     }
 
-    pub(super) fn connected(stream: TcpStream) -> Socket {
-        Socket::Connected { stream, full_since: None, read_timeout: Duration::ZERO }
-    }
-
     /// Continues to connect after an event or the deadline. The descriptor may change.
     pub(super) fn advance(self, address: &str, abandoned: usize, now: Moment) -> Result<Socket> {
         match self {
-            Socket::Resolving(lookup) => lookup.advance(address, abandoned, now),
+            Socket::Resolving(lookup) => Socket::new(lookup.advance(now)?, address, abandoned),
             Socket::Connecting(connecting) => Ok(match connecting.check()? {
                 ConnectState::InProgress(connecting) => Socket::Connecting(connecting),
-                ConnectState::Connected(stream) => Socket::connected(stream),
+                ConnectState::Connected(stream) => {
+                    Socket::Connected { stream, full_since: None, read_timeout: Duration::ZERO }
+                }
             }),
             connected => Ok(connected),
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Moment> {
-        if let Socket::Resolving(lookup) = self { lookup.deadline() } else { None }
+        if let Socket::Resolving(lookup) = self { Some(lookup.deadline) } else { None }
     }
 
     pub(super) fn full_since(&self) -> Option<Moment> {

@@ -13,7 +13,6 @@ use arc_swap::ArcSwap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use flumen_model::{Code, Error, UnixMillis};
-use keys::Algorithm;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::sync::Arc;
@@ -92,7 +91,8 @@ fn not_a_jwt<E>(_: E) -> TokenError {
     invalid("the token is not a signed JWT; request a JWT access token from the identity provider")
 }
 
-/// Keys and key URLs in a header are never used.
+/// Keys and key URLs in a header are never used. The library's header cannot hold an unsupported algorithm, and
+/// its `decode` reads the system's clock, so it only checks the signature.
 #[derive(Deserialize)]
 struct Header {
     alg: String,
@@ -142,7 +142,7 @@ impl OAuthVerifier {
         let header: Header = serde_json::from_slice(&decode(header)?).map_err(not_a_jwt)?;
         let payload = decode(payload)?;
         let signature = decode(signature)?;
-        let algorithm = Algorithm::from_name(&header.alg).ok_or_else(|| {
+        let algorithm = header.alg.parse().ok().filter(keys::is_asymmetric).ok_or_else(|| {
             invalid(
                 "the token is unsigned or its algorithm is not supported; have it signed with RS256 or ES256",
             )
@@ -151,7 +151,7 @@ impl OAuthVerifier {
             return Err(invalid("the token's header has critical extensions, which are not supported"));
         }
         let keys = self.keys.load();
-        if !keys.verifies(header.kid.as_deref(), algorithm, signed.as_bytes(), &signature) {
+        if !keys.verifies(header.kid.as_deref(), algorithm, signed.as_bytes(), signature) {
             // Also for a known key id, because some providers keep the id when they replace a key.
             self.is_refresh_requested.store(true, Ordering::Relaxed);
             return Err(if keys.is_empty() { TokenError::NoKeys } else { TokenError::UnknownKey });

@@ -44,7 +44,8 @@ pub(crate) struct Get<'a> {
     pub(crate) accept: &'a str,
     /// A user and password for basic authentication.
     pub(crate) login: Option<(&'a str, &'a str)>,
-    pub(crate) proxy: Option<&'a str>,
+    /// Whether the proxy variables of the environment apply.
+    pub(crate) uses_proxy: bool,
     pub(crate) tls: &'a ClientConfig,
     /// The setting or flag that names a private CA.
     pub(crate) ca_setting: &'a str,
@@ -68,13 +69,12 @@ impl Get<'_> {
 
     async fn request(&self) -> reqwest::Result<(StatusCode, Vec<u8>)> {
         let mut client = reqwest::Client::builder()
-            .no_proxy()
             .tls_backend_preconfigured(self.tls.clone())
             .timeout(self.timeout)
             .redirect(Policy::none())
             .user_agent("flumen");
-        if let Some(proxy) = self.proxy {
-            client = client.proxy(reqwest::Proxy::all(proxy)?);
+        if !self.uses_proxy {
+            client = client.no_proxy();
         }
         let mut request = client.build()?.get(self.url).header(ACCEPT, self.accept);
         if let Some((user, password)) = self.login {
@@ -113,6 +113,9 @@ impl Get<'_> {
                 }
                 _ => format!("{cause}; for a private CA set {}", self.ca_setting),
             },
+            _ if self.uses_proxy && error.is_connect() => {
+                format!("{cause}; check the URL, and the variables HTTPS_PROXY, ALL_PROXY and NO_PROXY")
+            }
             _ => cause.to_string(),
         }
     }

@@ -132,14 +132,16 @@ fn check_is_node_folder(folder: &Path) -> Result<()> {
 
 /// The text of a file, without a byte order mark and surrounding white space.
 fn read_text(path: &Path) -> Result<String> {
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let bytes = std::fs::read(path).map_err(|error| {
         invalid(format!(
             "failed to read {}: {error}; copy the whole folder that `flumen security init` wrote for this \
              node, and let the node's user read it",
             path.display()
         ))
     })?;
-    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+    let text = flumen_model::text::decode(&bytes)
+        .map_err(|error| invalid(format!("failed to read {}: {error}", path.display())))?;
+    Ok(text.trim().to_owned())
 }
 
 fn read_verifiers(path: &Path) -> Result<Vec<ScramCredential>> {

@@ -2,7 +2,6 @@
 //! wait for it, and a failed refresh keeps the previous keys, so an outage of the provider does not affect
 //! the node.
 
-mod proxy;
 mod source;
 mod store;
 #[cfg(test)]
@@ -70,11 +69,7 @@ impl ProviderKeys {
         let verifier = OAuthVerifier::new(&settings.issuer, &settings.audience, &settings.principal_claim)
             .with_user_prefix(&settings.principal_prefix)
             .with_groups_claim(&settings.groups_claim);
-        let source = Source::new(
-            &settings.jwks,
-            settings.ca.as_deref(),
-            proxy::Proxy::from_variables(|name| std::env::var(name).ok()),
-        )?;
+        let source = Source::new(&settings.jwks, settings.ca.as_deref())?;
         let store = KeyStore::new(&settings.data, &settings.jwks);
         let mut state = State::default();
         if source.is_file() {

@@ -63,7 +63,7 @@ impl Registry for SchemaRegistry {
             url: &format!("{url}{path}"),
             accept: "application/vnd.schemaregistry.v1+json, application/json",
             login: user.as_deref().map(|user| (user, password.as_str())),
-            proxy: None,
+            uses_proxy: false,
             tls: &tls,
             ca_setting: &format!("{}ca", self.prefix),
             timeout: TIMEOUT,

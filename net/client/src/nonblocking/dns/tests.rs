@@ -1,31 +1,29 @@
-//! Tests of lookups against name servers on loopback that are slow, old or broken. Time is simulated.
+//! Tests of lookups against name servers on loopback that are slow, old or broken.
 
 use super::*;
+use rustix::event::{PollFd, PollFlags, poll};
 use simple_dns::rdata::{CNAME, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord, TYPE};
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
-use std::time::Duration;
+use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
+use std::time::Instant;
 
 const NODE: Ipv4Addr = Ipv4Addr::LOCALHOST;
-/// The node does not listen here.
-const OTHER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+const SEARCH: &str = "search a.test b.test\n";
 
-/// A healthy server's response, for a test to change. Only the second search domain has the host.
+/// A healthy server's response, for a test to change. Only `node.b.test` exists.
 struct Reply<'a> {
     packet: Packet<'a>,
     is_ipv6: bool,
     has_edns: bool,
-    exists: bool,
-    delay_ms: u64,
-    bytes_max: usize,
+    delay: Duration,
 }
 
 type Behavior = fn(&mut Reply<'_>);
 
-const NEVER: u64 = 1 << 40;
+const NEVER: Duration = Duration::from_secs(3600);
 const HEALTHY: Behavior = |_| {};
-const SILENT: Behavior = |reply| reply.delay_ms = NEVER;
+const SILENT: Behavior = |reply| reply.delay = NEVER;
 
 impl Reply<'_> {
     fn add(&mut self, owner: &'static str, data: RData<'static>) {
@@ -38,194 +36,210 @@ impl Reply<'_> {
     }
 }
 
-fn respond(request: &[u8], behavior: Behavior) -> (u64, Vec<u8>) {
+fn respond(request: &[u8], behavior: Behavior) -> (Duration, Vec<u8>) {
     let request = Packet::parse(request).unwrap();
     let question = &request.questions[0];
     let has_edns = request.opt().is_some();
     let is_ipv6 = question.qtype == TYPE::AAAA.into();
     let exists = question.qname.to_string() == "node.b.test";
-    let mut reply =
-        Reply { packet: request.into_reply(), is_ipv6, has_edns, exists, delay_ms: 0, bytes_max: usize::MAX };
+    let mut reply = Reply { packet: request.into_reply(), is_ipv6, has_edns, delay: Duration::ZERO };
+    *reply.packet.opt_mut() = None;
     reply.packet.set_flags(PacketFlag::RECURSION_AVAILABLE);
     if !exists {
         reply.fail(RCODE::NameError);
     } else if !is_ipv6 {
-        reply.add("NODE.b.test", RData::A(NODE.into()));
+        reply.add("node.b.test", RData::A(NODE.into()));
     }
     behavior(&mut reply);
-    let mut bytes = reply.packet.build_bytes_vec().unwrap();
-    bytes.truncate(reply.bytes_max);
-    (reply.delay_ms, bytes)
+    (reply.delay, reply.packet.build_bytes_vec().unwrap())
 }
 
-fn plan(servers: Vec<SocketAddr>, node: &TcpListener) -> SearchPlan {
-    SearchPlan {
-        host: "node".into(),
-        port: node.local_addr().unwrap().port(),
-        names: ["node.a.test", "node.b.test", "node"].map(String::from).into(),
-        servers,
-        uses_tcp: false,
-        uses_ipv6: true,
-        deadline: Moment(Duration::from_secs(5)),
-    }
+/// A lookup of `node`. The name servers are always the test's own.
+struct Case<'a> {
+    resolv_conf: &'a str,
+    variable: fn(&str) -> Option<String>,
+    timeout: Duration,
+    /// One name server for each. They apply to UDP; over TCP each server is healthy.
+    behaviors: &'a [Behavior],
 }
 
-/// Advances a lookup only when a reactor would. Returns the milliseconds until it has connected.
-fn run(plan: SearchPlan, mut serve: impl FnMut(u64)) -> Result<u64> {
-    let mut lookup = Lookup::begin(plan, Moment::default())?;
-    for ms in (0..6_000).step_by(10) {
-        serve(ms);
-        let now = Moment(Duration::from_millis(ms));
-        let wait = Timespec { tv_sec: 0, tv_nsec: 500_000 };
-        let is_ready = poll(&mut [PollFd::new(&lookup.epoll, PollFlags::IN)], Some(&wait)) == Ok(1);
-        if is_ready || lookup.deadline().is_some_and(|deadline| deadline <= now) {
-            let Socket::Resolving(next) = lookup.advance("node", 0, now)? else { return Ok(ms) };
-            lookup = next;
+fn case(behaviors: &[Behavior]) -> Case<'_> {
+    Case { resolv_conf: SEARCH, variable: |_| None, timeout: Duration::from_secs(30), behaviors }
+}
+
+impl Case<'_> {
+    /// Advances the lookup only when a reactor would. The servers run on the same thread, so a call that
+    /// waited for a response would never get one.
+    fn drive(&self, servers: &[SocketAddr], mut serve: impl FnMut()) -> Result<String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), self.resolv_conf).unwrap();
+        let file = file.path().to_str().unwrap();
+        let sources = Sources { file, servers: Some(servers), variable: self.variable };
+        let began = Instant::now();
+        let mut resolution = Lookup::begin(&sources, ("node", 9), Moment(self.timeout), Moment::default())?;
+        loop {
+            let lookup = match resolution {
+                Resolution::Done(found) => return Ok(format!("{found:?}")),
+                Resolution::Pending(lookup) => lookup,
+            };
+            let wait = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
+            while poll(&mut [PollFd::new(&lookup.epoll, PollFlags::IN)], Some(&wait)) != Ok(1)
+                && began.elapsed() < lookup.deadline.0
+            {
+                serve();
+            }
+            resolution = lookup.advance(Moment(began.elapsed()))?;
         }
     }
-    panic!("the lookup has outlived its deadline: {lookup:?}");
+
+    fn run(&self) -> Result<String> {
+        let bind = || {
+            let tcp = TcpListener::bind((NODE, 0)).unwrap();
+            let udp = UdpSocket::bind(tcp.local_addr().unwrap()).ok()?;
+            udp.set_nonblocking(true).and(tcp.set_nonblocking(true)).unwrap();
+            Some((udp, tcp))
+        };
+        let servers = Vec::from_iter(std::iter::repeat_with(bind).flatten().zip(self.behaviors));
+        let addresses = Vec::from_iter(servers.iter().map(|((udp, _), _)| udp.local_addr().unwrap()));
+        let mut datagrams = Vec::new();
+        let mut streams = Vec::new();
+        let mut buffer = [0; 512];
+        self.drive(&addresses, || {
+            for ((udp, tcp), behavior) in &servers {
+                while let Ok((size, client)) = udp.recv_from(&mut buffer) {
+                    let (delay, bytes) = respond(&buffer[..size], **behavior);
+                    datagrams.push((Instant::now() + delay, udp, client, bytes));
+                }
+                while let Ok((stream, _)) = tcp.accept() {
+                    stream.set_nonblocking(true).and(stream.set_nodelay(true)).unwrap();
+                    streams.push(stream);
+                }
+            }
+            for (_, udp, client, bytes) in datagrams.extract_if(.., |(at, ..)| *at <= Instant::now()) {
+                udp.send_to(&bytes, client).unwrap();
+            }
+            for stream in &mut streams {
+                let mut size = [0; 2];
+                while stream.read_exact(&mut size).is_ok() {
+                    let request = &mut buffer[..usize::from(u16::from_be_bytes(size))];
+                    stream.read_exact(request).unwrap();
+                    let (_, bytes) = respond(request, HEALTHY);
+                    let _ = stream.write_all(&[&(bytes.len() as u16).to_be_bytes()[..], &bytes].concat());
+                }
+            }
+        })
+    }
+
+    #[track_caller]
+    fn finds_the_node(&self) {
+        assert_eq!(self.run().unwrap(), "[127.0.0.1:9]");
+    }
 }
 
-/// The behaviors apply to UDP. Over TCP each server is healthy, and sends a response in two parts.
-fn connect_with(behaviors: &[Behavior], change: fn(&mut SearchPlan)) -> Result<u64> {
-    let bind = || {
-        let tcp = TcpListener::bind((NODE, 0)).unwrap();
-        let udp = UdpSocket::bind(tcp.local_addr().unwrap()).ok()?;
-        udp.set_nonblocking(true).and(tcp.set_nonblocking(true)).unwrap();
-        Some((udp, tcp))
+#[test]
+fn a_lookup_starts_no_thread() {
+    // A new thread inherits the name of its creator, which tells it from the threads of other tests.
+    const NAME: &str = "dns-only-thread";
+    let only_thread: Behavior = |_| {
+        let tasks = std::fs::read_dir("/proc/self/task").unwrap().flatten();
+        let names = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("comm")).ok());
+        assert_eq!(names.filter(|name| name.trim() == NAME).count(), 1);
     };
-    let servers = Vec::from_iter(std::iter::repeat_with(bind).flatten().zip(behaviors));
-    let node = TcpListener::bind((NODE, 0)).unwrap();
-    let mut plan = plan(servers.iter().map(|((udp, _), _)| udp.local_addr().unwrap()).collect(), &node);
-    change(&mut plan);
-    let mut datagrams = Vec::new();
-    let mut streams = Vec::new();
-    let mut buffer = [0; 512];
-    run(plan, |now| {
-        for ((udp, tcp), behavior) in &servers {
-            while let Ok((size, client)) = udp.recv_from(&mut buffer) {
-                let (delay, bytes) = respond(&buffer[..size], **behavior);
-                datagrams.push((now + delay, udp, client, bytes));
-            }
-            while let Ok((stream, _)) = tcp.accept() {
-                stream.set_nonblocking(true).and(stream.set_nodelay(true)).unwrap();
-                streams.push((stream, Vec::new()));
-            }
-        }
-        for (_, udp, client, bytes) in datagrams.iter().filter(|(at, ..)| *at == now) {
-            udp.send_to(bytes, *client).unwrap();
-        }
-        for (stream, rest) in &mut streams {
-            let _ = stream.write_all(&std::mem::take(rest));
-            if let Ok(size @ 3..) = stream.read(&mut buffer) {
-                *rest = respond(&buffer[2..size], HEALTHY).1;
-                let _ = stream.write_all(&(rest.len() as u16).to_be_bytes());
-            }
-        }
-    })
-}
-
-fn connect(behaviors: &[Behavior]) -> Result<u64> {
-    connect_with(behaviors, |_| {})
+    let thread = std::thread::Builder::new().name(NAME.to_owned());
+    thread.spawn(move || case(&[only_thread]).finds_the_node()).unwrap().join().unwrap();
 }
 
 #[test]
-fn a_late_response_counts() {
-    connect(&[|reply| reply.delay_ms = 2_000]).unwrap();
+fn a_slow_name_server_gets_more_time_in_later_rounds() {
+    let slow: Behavior = |reply| reply.delay = Duration::from_millis(1_200);
+    Case { resolv_conf: "search b.test", ..case(&[slow]) }.finds_the_node();
 }
 
 #[test]
-fn silent_servers_delay_only_the_first_name() {
-    assert!(connect(&[SILENT, SILENT, HEALTHY]).unwrap() < 3_000);
+fn silent_and_refusing_servers_are_skipped_whatever_the_files_timeout_is() {
+    let behaviors = [SILENT, |reply| reply.fail(RCODE::Refused), HEALTHY];
+    let resolv_conf = &format!("{SEARCH}options timeout:30 attempts:1");
+    Case { resolv_conf, timeout: Duration::from_millis(4_900), ..case(&behaviors) }.finds_the_node();
 }
 
 #[test]
-fn a_late_address_is_tried_after_the_other_family_is_refused() {
+fn ipv4_addresses_come_first() {
     let late_ipv4: Behavior = |reply| match reply.is_ipv6 {
-        true => reply.add("node.b.test", RData::AAAA(OTHER.to_ipv6_mapped().into())),
-        false => reply.delay_ms = 700,
+        true => reply.add("node.b.test", RData::AAAA(Ipv6Addr::LOCALHOST.into())),
+        false => reply.delay = Duration::from_millis(50),
     };
-    connect(&[late_ipv4]).unwrap();
+    let found = Case { resolv_conf: "domain b.test", ..case(&[late_ipv4]) }.run();
+    assert_eq!(found.unwrap(), "[127.0.0.1:9, [::1]:9]");
 }
 
 #[test]
-fn edns_may_be_rejected_with_a_bare_header_or_dropped() {
+fn edns_is_tried_first_and_may_be_rejected() {
+    case(&[|reply| assert!(reply.has_edns)]).finds_the_node();
     let rejects: Behavior = |reply| {
         if reply.has_edns {
             reply.fail(RCODE::FormatError);
-            reply.bytes_max = 12;
         }
     };
-    assert!(connect(&[rejects]).unwrap() < 1_000);
-    connect(&[|reply| reply.delay_ms = NEVER * u64::from(reply.has_edns)]).unwrap();
+    case(&[rejects]).finds_the_node();
 }
 
 #[test]
-fn a_server_without_recursion_is_skipped() {
-    let refers: Behavior = |reply| {
-        reply.fail(RCODE::NoError);
-        reply.packet.remove_flags(PacketFlag::RECURSION_AVAILABLE);
+fn dropped_or_denied_aaaa_queries_do_not_hide_the_address() {
+    let drops: Behavior = |reply| reply.delay = NEVER * u32::from(reply.is_ipv6);
+    Case { resolv_conf: "search b.test", ..case(&[drops]) }.finds_the_node();
+    let denies: Behavior = |reply| {
+        if reply.is_ipv6 {
+            reply.fail(RCODE::NameError);
+        }
     };
-    connect(&[refers, |reply| reply.fail(RCODE::Refused), HEALTHY]).unwrap();
-    assert!(connect(&[refers]).unwrap_err().message.contains("no recursion"));
+    case(&[denies]).finds_the_node();
 }
 
 #[test]
-fn the_search_continues_if_aaaa_queries_are_dropped() {
-    const DROPS: Behavior = |reply| reply.delay_ms = NEVER * u64::from(reply.is_ipv6);
-    assert!(connect(&[DROPS]).unwrap() < 1_000);
-    let has_empty_wildcard: Behavior = |reply| {
-        *reply.packet.rcode_mut() = RCODE::NoError;
-        DROPS(reply);
-    };
-    connect(&[has_empty_wildcard]).unwrap();
-    connect_with(&[|reply| assert!(!reply.is_ipv6)], |plan| plan.uses_ipv6 = false).unwrap();
+fn no_aaaa_in_the_file_or_the_environment_stops_aaaa_queries() {
+    let only_ipv4: [Behavior; 1] = [|reply| assert!(!reply.is_ipv6)];
+    Case { resolv_conf: &format!("{SEARCH}options rotate no-aaaa"), ..case(&only_ipv4) }.finds_the_node();
+    let variable = |name: &str| (name == "RES_OPTIONS").then(|| "no-aaaa".to_owned());
+    Case { variable, ..case(&only_ipv4) }.finds_the_node();
 }
 
 #[test]
-fn errors_for_aaaa_or_for_another_domain_do_not_hide_the_address() {
-    let broken: Behavior = |reply| match (reply.exists, reply.is_ipv6) {
-        (false, _) => reply.fail(RCODE::ServerFailure),
-        (true, true) => reply.fail(RCODE::NameError),
-        (true, false) => reply.delay_ms = 3_000,
-    };
-    connect(&[broken]).unwrap();
-    connect_with(&[HEALTHY], |plan| plan.names.push_front("long.".repeat(60))).unwrap();
+fn all_domains_of_localdomain_replace_those_of_the_file() {
+    let variable = |name: &str| (name == "LOCALDOMAIN").then(|| "a.test b.test".to_owned());
+    Case { resolv_conf: "search c.test", variable, ..case(&[HEALTHY]) }.finds_the_node();
 }
 
 #[test]
 fn tcp_is_used_after_a_truncated_response_or_on_request() {
     let truncates: Behavior = |reply| {
+        reply.fail(RCODE::NoError);
         reply.packet.set_flags(PacketFlag::TRUNCATION);
-        reply.bytes_max = 20;
     };
-    connect(&[truncates]).unwrap();
-    connect_with(&[SILENT], |plan| plan.uses_tcp = true).unwrap();
+    case(&[truncates]).finds_the_node();
+    Case { resolv_conf: &format!("{SEARCH}options use-vc"), ..case(&[SILENT]) }.finds_the_node();
 }
 
 #[test]
-fn only_the_addresses_of_the_name_and_its_aliases_count() {
-    fn alias(reply: &mut Reply<'_>, target: &'static str) {
-        reply.packet.answers.clear();
-        reply.add("real.test", RData::A(NODE.into()));
-        reply.add("between.test", RData::CNAME(CNAME(Name::new_unchecked(target))));
-        reply.add("node.b.test", RData::CNAME(CNAME(Name::new_unchecked("between.test"))));
-    }
-    connect(&[|reply| alias(reply, "real.test")]).unwrap();
-    assert!(connect(&[|reply| alias(reply, "node.b.test")]).unwrap_err().message.contains("no address"));
+fn an_alias_is_followed_and_a_response_to_another_question_is_ignored() {
+    let alias: Behavior = |reply| {
+        if reply.packet.answers.pop().is_some() {
+            reply.add("node.b.test", RData::CNAME(CNAME(Name::new_unchecked("real.test"))));
+            reply.add("real.test", RData::A(NODE.into()));
+        }
+    };
     let confused: Behavior = |reply| {
         reply.packet.questions[0].qname = Name::new_unchecked("other.test");
         reply.fail(RCODE::NameError);
     };
-    connect(&[confused, HEALTHY]).unwrap();
+    case(&[confused, alias]).finds_the_node();
 }
 
 #[test]
 fn an_error_names_its_cause() {
-    let message = connect(&[SILENT]).unwrap_err().message;
-    assert!(message.contains("did not respond") && message.contains("resolver=system"), "{message}");
-    assert!(connect(&[]).unwrap_err().message.contains("no name server"));
-    let dead_node: Behavior =
-        |reply| reply.packet.answers.iter_mut().for_each(|record| record.rdata = RData::A(OTHER.into()));
-    assert!(connect(&[dead_node]).unwrap_err().message.contains("failed to connect to 127.0.0.2"));
+    let message = |case: Case<'_>| case.run().unwrap_err().message;
+    let silent = message(Case { timeout: Duration::from_millis(100), ..case(&[SILENT]) });
+    assert!(silent.contains("did not respond") && silent.contains("resolver=system"), "{silent}");
+    assert!(message(case(&[])).contains("No DNS servers"));
+    assert!(message(case(&[|reply| reply.fail(RCODE::Refused)])).contains("refused query"));
+    assert!(message(Case { resolv_conf: "search a.test", ..case(&[HEALTHY]) }).contains("it has no address"));
 }

@@ -2,10 +2,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use flumen_model::{Code, Error, Result};
-use ring::signature::{
-    self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
-};
+use flumen_model::{Code, Error, Result, text};
+use jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER;
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use serde::Deserialize;
 use serde_json::Value;
 use std::ops::RangeInclusive;
@@ -15,72 +15,20 @@ const CANDIDATES_MAX: usize = 8;
 /// 2,048 to 8,192 bits.
 const RSA_MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;
 
-/// A signature algorithm. There is none for `none` or for shared secrets.
-#[derive(Clone, Copy)]
-pub(super) struct Algorithm {
-    name: &'static str,
-    method: Method,
-}
-
-#[derive(Clone, Copy)]
-enum Method {
-    Rsa(&'static RsaParameters),
-    Curve(&'static str, &'static dyn VerificationAlgorithm),
-}
-
-impl Algorithm {
-    pub(super) fn from_name(name: &str) -> Option<Algorithm> {
-        let all = [
-            ("RS256", Method::Rsa(&signature::RSA_PKCS1_2048_8192_SHA256)),
-            ("RS384", Method::Rsa(&signature::RSA_PKCS1_2048_8192_SHA384)),
-            ("RS512", Method::Rsa(&signature::RSA_PKCS1_2048_8192_SHA512)),
-            ("PS256", Method::Rsa(&signature::RSA_PSS_2048_8192_SHA256)),
-            ("PS384", Method::Rsa(&signature::RSA_PSS_2048_8192_SHA384)),
-            ("PS512", Method::Rsa(&signature::RSA_PSS_2048_8192_SHA512)),
-            ("ES256", Method::Curve("P-256", &signature::ECDSA_P256_SHA256_FIXED)),
-            ("ES384", Method::Curve("P-384", &signature::ECDSA_P384_SHA384_FIXED)),
-            ("EdDSA", Method::Curve("Ed25519", &signature::ED25519)),
-        ];
-        all.into_iter().find(|(known, _)| *known == name).map(|(name, method)| Algorithm { name, method })
-    }
+/// Whether an algorithm verifies with a public key. The keys are published, so anyone could sign with a shared
+/// secret.
+pub(super) fn is_asymmetric(algorithm: &Algorithm) -> bool {
+    algorithm.family() != AlgorithmFamily::Hmac
 }
 
 /// The usable signature keys of a provider.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeySet(Vec<Key>);
+pub struct KeySet(Vec<Jwk>);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Key {
-    id: Option<String>,
-    /// The only algorithm that the key may be used with, if the provider names one.
-    algorithm: Option<String>,
-    material: Material,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Material {
-    Rsa { modulus: Vec<u8>, exponent: Vec<u8> },
-    Curve { name: String, point: Vec<u8> },
-}
-
+/// The library's `JwkSet` would refuse the whole document for one malformed key.
 #[derive(Deserialize)]
 struct Document {
     keys: Vec<Value>,
-}
-
-#[derive(Deserialize)]
-struct Entry {
-    kty: String,
-    kid: Option<String>,
-    alg: Option<String>,
-    #[serde(rename = "use")]
-    purpose: Option<String>,
-    key_ops: Option<Vec<String>>,
-    crv: Option<String>,
-    n: Option<String>,
-    e: Option<String>,
-    x: Option<String>,
-    y: Option<String>,
 }
 
 impl KeySet {
@@ -90,15 +38,14 @@ impl KeySet {
     /// When the document is not a JWKS or has no usable key.
     pub fn parse(document: &[u8]) -> Result<KeySet> {
         let unusable = |message: &str| Error::new(Code::AuthenticationFailed, message);
-        let document = document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document);
-        let document: Document = serde_json::from_slice(document).map_err(|_| {
+        let document = text::decode(document).ok().and_then(|text| serde_json::from_str(&text).ok());
+        let document: Document = document.ok_or_else(|| {
             unusable(
                 "it is not a JSON object with a list `keys`; use the `jwks_uri` of the provider's \
                  configuration",
             )
         })?;
-        let entries = document.keys.into_iter().filter_map(|entry| serde_json::from_value(entry).ok());
-        let keys: Vec<Key> = entries.filter_map(Key::from_entry).collect();
+        let keys: Vec<Jwk> = document.keys.into_iter().filter_map(signature_key).collect();
         if keys.is_empty() {
             return Err(unusable(
                 "it has no usable signature key; use RSA with 2048 to 8192 bits, P-256, P-384 or Ed25519",
@@ -123,66 +70,71 @@ impl KeySet {
         id: Option<&str>,
         algorithm: Algorithm,
         message: &[u8],
-        signature: &[u8],
+        signature: Vec<u8>,
     ) -> bool {
-        let is_candidate = |key: &&Key| {
-            id.zip(key.id.as_deref()).is_none_or(|(wanted, own)| wanted == own)
-                && key.algorithm.as_deref().is_none_or(|own| own == algorithm.name)
+        let is_candidate = |key: &&Jwk| {
+            id.zip(key.common.key_id.as_deref()).is_none_or(|(wanted, own)| wanted == own)
+                && key.common.key_algorithm.is_none_or(|own| own == algorithm.into())
         };
-        let mut candidates = self.0.iter().filter(is_candidate).take(CANDIDATES_MAX);
-        candidates.any(|key| match (&key.material, algorithm.method) {
-            (Material::Rsa { modulus, exponent }, Method::Rsa(parameters)) => {
-                RsaPublicKeyComponents { n: modulus, e: exponent }
-                    .verify(parameters, message, signature)
-                    .is_ok()
-            }
-            (Material::Curve { name, point }, Method::Curve(curve, method)) if name == curve => {
-                UnparsedPublicKey::new(method, point).verify(message, signature).is_ok()
-            }
-            _ => false,
+        self.0.iter().filter(is_candidate).take(CANDIDATES_MAX).any(|key| {
+            // The provider refuses a key of another family than the algorithm's. It is named here because the
+            // process-wide default panics once any crate enables a second provider.
+            DecodingKey::from_jwk(key)
+                .and_then(|key| (DEFAULT_PROVIDER.verifier_factory)(&algorithm, &key))
+                .is_ok_and(|verifier| verifier.verify(message, &signature).is_ok())
         })
     }
 }
 
-impl Key {
-    fn from_entry(entry: Entry) -> Option<Key> {
-        let is_usable = entry.purpose.is_none_or(|purpose| purpose == "sig")
-            && entry
-                .key_ops
-                .is_none_or(|operations| operations.iter().any(|operation| operation == "verify"))
-            && entry.alg.as_deref().is_none_or(|name| Algorithm::from_name(name).is_some());
-        let material = match (entry.kty.as_str(), entry.crv.as_deref()) {
-            ("RSA", _) => {
-                let modulus =
-                    integer(&entry.n?).filter(|modulus| RSA_MODULUS_BYTES.contains(&modulus.len()))?;
-                Material::Rsa { modulus, exponent: integer(&entry.e?)? }
-            }
-            ("EC", Some(name @ ("P-256" | "P-384"))) => {
-                let bytes = if name == "P-256" { 32 } else { 48 };
-                // SEC 1's uncompressed form.
-                let point = [vec![4], coordinate(&entry.x?, bytes)?, coordinate(&entry.y?, bytes)?].concat();
-                Material::Curve { name: name.to_owned(), point }
-            }
-            ("OKP", Some(name @ "Ed25519")) => {
-                Material::Curve { name: name.to_owned(), point: decode(&entry.x?)? }
-            }
-            _ => return None,
-        };
-        is_usable.then_some(Key { id: entry.kid, algorithm: entry.alg, material })
+/// The entry with its numbers in the standard encoding, if it is a supported public key for signatures.
+fn signature_key(mut entry: Value) -> Option<Jwk> {
+    // Certificates are never used, so a malformed one does not matter.
+    entry.as_object_mut()?.retain(|name, _| !name.starts_with("x5"));
+    let mut key: Jwk = serde_json::from_value(entry).ok()?;
+    match &mut key.algorithm {
+        AlgorithmParameters::RSA(rsa) => {
+            normalize(&mut rsa.n, RSA_MODULUS_BYTES)?;
+            normalize(&mut rsa.e, 1..=8)?;
+        }
+        AlgorithmParameters::EllipticCurve(point) => {
+            let bytes = match point.curve {
+                EllipticCurve::P256 => 32,
+                EllipticCurve::P384 => 48,
+                _ => return None,
+            };
+            normalize_fixed(&mut point.x, bytes)?;
+            normalize_fixed(&mut point.y, bytes)?;
+        }
+        AlgorithmParameters::OctetKeyPair(point) if point.curve == EllipticCurve::Ed25519 => {
+            normalize_fixed(&mut point.x, 32)?
+        }
+        _ => return None,
     }
+    let common = &key.common;
+    let is_usable = common.public_key_use.as_ref().is_none_or(|purpose| *purpose == PublicKeyUse::Signature)
+        && common.key_operations.as_ref().is_none_or(|allowed| allowed.contains(&KeyOperations::Verify))
+        && common
+            .key_algorithm
+            .is_none_or(|own| Algorithm::try_from(own).is_ok_and(|own| is_asymmetric(&own)));
+    is_usable.then_some(key)
 }
 
-/// Some providers publish padded standard Base64 instead of Base64url.
-fn decode(text: &str) -> Option<Vec<u8>> {
-    URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
-}
-
-/// A big-endian integer without leading zeros. Providers written in Java often add one, which ring rejects.
+/// A big-endian integer without leading zeros. Providers written in Java often add one, and some publish padded
+/// standard Base64 instead of Base64url. The library accepts neither.
 fn integer(text: &str) -> Option<Vec<u8>> {
-    Some(decode(text)?.into_iter().skip_while(|byte| *byte == 0).collect())
+    let bytes =
+        URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()?;
+    Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
 }
 
-fn coordinate(text: &str, bytes: usize) -> Option<Vec<u8>> {
+fn normalize(text: &mut String, bytes: RangeInclusive<usize>) -> Option<()> {
+    *text = URL_SAFE_NO_PAD.encode(integer(text).filter(|value| bytes.contains(&value.len()))?);
+    Some(())
+}
+
+/// A coordinate has a fixed size, so it keeps the leading zeros that some providers drop.
+fn normalize_fixed(text: &mut String, bytes: usize) -> Option<()> {
     let value = integer(text)?;
-    Some([vec![0; bytes.checked_sub(value.len())?], value].concat())
+    *text = URL_SAFE_NO_PAD.encode([vec![0; bytes.checked_sub(value.len())?], value].concat());
+    Some(())
 }

@@ -76,6 +76,31 @@ fn unsigned_tokens_shared_secrets_and_critical_extensions_are_refused() {
 }
 
 #[test]
+fn a_key_verifies_only_algorithms_of_its_own_kind() {
+    let vectors = vectors();
+    let tokens = vectors["tokens"].as_object().unwrap();
+    let mut accepted = 0;
+    for key in vectors["keys"].as_array().unwrap() {
+        let mut key = key.clone();
+        key["kid"] = Value::Null;
+        let verifier = verifier_of(&json!({"keys": [key]}));
+        accepted +=
+            tokens.values().filter(|token| verifier.verify(token.as_str().unwrap(), NOW).is_ok()).count();
+    }
+    assert_eq!(accepted, tokens.len(), "each token has one key");
+
+    // A published secret must not sign tokens.
+    let secret = json!({"kty": "oct", "k": URL_SAFE_NO_PAD.encode([7; 32])});
+    assert!(KeySet::parse(json!({"keys": [secret]}).to_string().as_bytes()).is_err());
+    let payload = tokens["RS256"].as_str().unwrap().split('.').nth(1).unwrap();
+    let signed = format!("{}.{payload}", URL_SAFE_NO_PAD.encode(r#"{"alg":"HS256"}"#));
+    let tag = ring::hmac::sign(&ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &[7; 32]), signed.as_bytes());
+    let verifier = verifier_of(&json!({"keys": [secret, vectors["keys"][0]]}));
+    let token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(tag));
+    assert!(matches!(verifier.verify(&token, NOW), Err(TokenError::Invalid(_))));
+}
+
+#[test]
 fn claims_are_checked_with_thirty_seconds_of_skew() {
     for (name, value) in [
         ("aud", json!(["account", "flumen"])),
@@ -121,11 +146,17 @@ fn unusable_keys_are_skipped_and_sloppy_encodings_are_accepted() {
     };
     let with_sign_byte = [vec![0], URL_SAFE_NO_PAD.decode(rsa["n"].as_str().unwrap()).unwrap()].concat();
     assert!(with("n", json!(STANDARD.encode(with_sign_byte))));
+    assert!(
+        with("x5c", json!("not a list")) && !with("alg", json!("RSA-OAEP")) && !with("alg", json!("new"))
+    );
     assert!(with("kid", Value::Null) && with("use", json!("sig")) && with("alg", json!("RS256")));
     assert!(
         !with("use", json!("enc")) && !with("alg", json!("PS256")) && !with("key_ops", json!(["encrypt"]))
     );
     assert!(KeySet::parse(format!("\u{feff}{SIGNED_BY_OPENSSL}\r\n").as_bytes()).is_ok());
+    let utf_16 =
+        Vec::from_iter(format!("\u{feff}{SIGNED_BY_OPENSSL}").encode_utf16().flat_map(u16::to_le_bytes));
+    assert_eq!(KeySet::parse(&utf_16), KeySet::parse(SIGNED_BY_OPENSSL.as_bytes()));
     for document in [
         "<html>",
         r#"{"jwks_uri":"x"}"#,

@@ -1,7 +1,6 @@
 //! The file or URL of a JWKS. Loading is bounded in size and time, and follows no redirect.
 
 use super::invalid;
-use super::proxy::Proxy;
 use crate::https::{self, Get};
 use flumen_model::Result;
 use flumen_sasl::KeySet;
@@ -27,12 +26,12 @@ pub(super) enum Source {
 pub(super) struct Endpoint {
     uri: Uri,
     tls: ClientConfig,
-    proxy: Option<Proxy>,
+    is_loopback: bool,
     pub(super) timeout: Duration,
 }
 
 impl Source {
-    pub(super) fn new(jwks: &str, ca: Option<&Path>, proxy: Option<Proxy>) -> Result<Source> {
+    pub(super) fn new(jwks: &str, ca: Option<&Path>) -> Result<Source> {
         if !jwks.contains("://") {
             return Ok(Source::File(jwks.into()));
         }
@@ -51,19 +50,16 @@ impl Source {
         }
         let host = authority.host().trim_matches(['[', ']']);
         let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        let (roots, proxy) = match uri.scheme_str() {
-            Some("https") => (
-                https::trust_roots(ca, "oauth_jwks", "oauth_ca")?,
-                proxy.filter(|proxy| proxy.applies_to(host)),
-            ),
-            Some("http") if is_loopback => (RootCertStore::empty(), None),
+        let roots = match uri.scheme_str() {
+            Some("https") => https::trust_roots(ca, "oauth_jwks", "oauth_ca")?,
+            Some("http") if is_loopback => RootCertStore::empty(),
             Some("http") => {
                 return Err(refuse("uses http beyond loopback, where the keys could be replaced in transit"));
             }
             _ => return Err(refuse("has an unsupported scheme")),
         };
         let tls = https::client_config(roots);
-        Ok(Source::Url(Box::new(Endpoint { uri, tls, proxy, timeout: TIMEOUT })))
+        Ok(Source::Url(Box::new(Endpoint { uri, tls, is_loopback, timeout: TIMEOUT })))
     }
 
     pub(super) fn is_file(&self) -> bool {
@@ -111,22 +107,13 @@ fn check_size(document: Vec<u8>) -> Loaded {
 }
 
 impl Endpoint {
-    /// The environment's proxy may be meant for other programs, and may not reach an internal provider.
     fn download(&self) -> Loaded {
-        self.get(self.proxy.as_ref()).or_else(|error| match &self.proxy {
-            Some(proxy) => self.get(None).map_err(|direct| {
-                format!("through the proxy {}: {error}; without it: {direct}", proxy.host).into()
-            }),
-            None => Err(error),
-        })
-    }
-
-    fn get(&self, proxy: Option<&Proxy>) -> Loaded {
         let request = Get {
             url: &self.uri.to_string(),
             accept: "application/json, application/jwk-set+json",
             login: None,
-            proxy: proxy.map(|proxy| proxy.url.as_str()),
+            // A proxy would reach its own loopback address, and could replace the keys of an http URL.
+            uses_proxy: !self.is_loopback,
             tls: &self.tls,
             ca_setting: "oauth_ca",
             timeout: self.timeout,

@@ -42,7 +42,7 @@ impl KeyStore {
     }
 
     pub(super) fn write(&self, document: &[u8], loaded: UnixMillis) -> io::Result<()> {
-        let jwks = String::from_utf8_lossy(document).into_owned();
+        let jwks = flumen_model::text::decode(document)?.into_owned();
         let stored = StoredKeys { source: self.source.clone(), loaded_ms: loaded.0, jwks };
         let temporary = self.path.with_extension("new");
         let mut file =

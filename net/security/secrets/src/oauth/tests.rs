@@ -1,6 +1,5 @@
 //! Tests of the JWKS sources and their refresh, against servers that the tests start on loopback.
 
-use super::proxy::Proxy;
 use super::source::DOCUMENT_BYTES_MAX;
 use super::*;
 use flumen_sasl::{TestIssuer, TokenError};
@@ -10,6 +9,7 @@ use flumen_tls::{NodeTls, Pem};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::time::SystemTime;
+use tempfile::NamedTempFile;
 
 fn settings(jwks: &str) -> OAuthSettings {
     OAuthSettings {
@@ -91,7 +91,7 @@ fn a_bad_response_is_reported_without_the_query_of_the_url() {
         (String::new(), "timed out"),
     ] {
         let is_silent = response.is_empty();
-        let mut source = Source::new(&serve(vec![response], None), None, None).unwrap();
+        let mut source = Source::new(&serve(vec![response], None), None).unwrap();
         if let (Source::Url(endpoint), true) = (&mut source, is_silent) {
             endpoint.timeout = Duration::from_millis(50);
         }
@@ -100,52 +100,57 @@ fn a_bad_response_is_reported_without_the_query_of_the_url() {
     }
 }
 
-#[test]
-fn an_https_server_is_verified_against_the_configured_ca_also_through_a_proxy() {
+/// Serves the keys of issuer 1 with a certificate for `host`. Returns the URL and the CA's file.
+fn serve_with_tls(host: &str, requests: usize) -> (String, NamedTempFile) {
     let now = UnixMillis(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
-    let pem = |text: &str| Pem { name: "test".to_owned(), bytes: text.into() };
-    let [own, other] = [(); 2].map(|()| Authority::generate(now).unwrap());
-    let issued = own.node(&["127.0.0.1"], now).unwrap();
-    let tls = NodeTls::new(&pem(&own.certificate_pem()), &pem(&issued.certificate), &pem(&issued.key), now);
-    let url = serve(vec![ok(&TestIssuer::new(1).jwks()); 4], Some(tls.unwrap()));
-    let load_with = |authority: &Authority, proxy| {
-        let ca = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(ca.path(), authority.certificate_pem()).unwrap();
-        Source::new(&url, Some(ca.path()), proxy).unwrap().load().map(|(keys, _)| keys)
-    };
-    assert_eq!(load_with(&own, None), Ok(TestIssuer::new(1).keys()));
-    assert!(load_with(&other, None).unwrap_err().message.contains("oauth_ca"));
-    for relays in [true, false] {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let proxy =
-            proxy_of(&[("HTTP_PROXY", &format!("http://a:b@{}", listener.local_addr().unwrap()))]).unwrap();
-        let (sender, relayed) = std::sync::mpsc::channel();
-        std::thread::spawn(move || sender.send(run_proxy(&listener, relays)));
-        assert_eq!(load_with(&own, Some(proxy)), Ok(TestIssuer::new(1).keys()));
-        assert_eq!(relayed.recv_timeout(Duration::from_secs(60)), Ok(relays));
-    }
+    let pem = |text: &str| Pem::new("test", text);
+    let authority = Authority::generate(now).unwrap();
+    let issued = authority.node(&[host], now).unwrap();
+    let ca = authority.certificate_pem();
+    let tls = NodeTls::new(&pem(&ca), &pem(&issued.certificate), &pem(&issued.key), now).unwrap();
+    let url = serve(vec![ok(&TestIssuer::new(1).jwks()); requests], Some(tls));
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), ca).unwrap();
+    (url.replace("127.0.0.1", host), file)
 }
 
-fn proxy_of(variables: &[(&str, &str)]) -> Option<Proxy> {
-    Proxy::from_variables(|name| Some(variables.iter().find(|(key, _)| *key == name)?.1.to_owned()))
+fn load(url: &str, ca: Option<&NamedTempFile>) -> Result<KeySet> {
+    Source::new(url, ca.map(NamedTempFile::path))?.load().map(|(keys, _)| keys)
 }
 
 #[test]
-fn the_first_valid_proxy_variable_applies_to_all_hosts_but_the_exceptions() {
-    let proxy = proxy_of(&[
-        ("ALL_PROXY", ""),
-        ("https_proxy", "first.test:3128"),
-        ("HTTP_PROXY", "http://second.test"),
-        ("no_proxy", "A.test, .b.test,*.c.test,d.*,[::1]"),
-    ])
-    .unwrap();
-    assert_eq!(proxy.url, "http://first.test:3128");
-    for host in ["a.TEST", "x.b.test", "x.c.test", "d.test", "::1"] {
-        assert!(!proxy.applies_to(host), "{host}");
+fn an_https_server_is_verified_against_the_configured_ca() {
+    let (url, own) = serve_with_tls("127.0.0.1", 2);
+    let (_, other) = serve_with_tls("127.0.0.1", 0);
+    assert_eq!(load(&url, Some(&own)), Ok(TestIssuer::new(1).keys()));
+    assert!(load(&url, Some(&other)).unwrap_err().message.contains("oauth_ca"));
+}
+
+#[test]
+fn the_proxy_of_the_environment_is_used_except_for_loopback() {
+    const NAME: &str = "oauth::tests::the_proxy_of_the_environment_is_used_except_for_loopback";
+    const IS_CHILD: &str = "FLUMEN_TEST_HAS_PROXY";
+    if std::env::var_os(IS_CHILD).is_some() {
+        let keys = Ok(TestIssuer::new(1).keys());
+        assert_eq!(load(&serve(vec![ok(&TestIssuer::new(1).jwks())], None), None), keys);
+        let (url, ca) = serve_with_tls("127.0.0.1", 1);
+        assert_eq!(load(&url, Some(&ca)), keys);
+        // This address is not loopback by its number, but also leads to the test's server.
+        let (url, ca) = serve_with_tls("0.0.0.0", 2);
+        assert_eq!(load(&url, Some(&ca)), keys);
+        assert!(load(&url, Some(&ca)).unwrap_err().message.contains("HTTPS_PROXY"), "no direct retry");
+        return;
     }
-    for host in ["x.a.test", "b.test", "e.test"] {
-        assert!(proxy.applies_to(host), "{host}");
-    }
+
+    // The variables would affect the other tests of this process.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    child.args(["--exact", NAME]).env_clear().env(IS_CHILD, "1");
+    child.env("ALL_PROXY", format!("http://a:b@{}", listener.local_addr().unwrap()));
+    let proxy = std::thread::spawn(move || [true, false].map(|relays| run_proxy(&listener, relays)));
+    let output = String::from_utf8(child.output().unwrap().stdout).unwrap();
+    assert!(output.contains("ok. 1 passed"), "{output}");
+    assert_eq!(proxy.join().unwrap(), [true, false]);
 }
 
 /// Serves one CONNECT request of the user `a`, and returns whether it relayed it.
@@ -157,7 +162,8 @@ fn run_proxy(listener: &TcpListener, relays: bool) -> bool {
         (&client).write_all(status("403 Forbidden").as_bytes()).unwrap();
         return false;
     }
-    let server = std::net::TcpStream::connect(head[0].split(' ').nth(1).unwrap()).unwrap();
+    let port = head[0].split(' ').nth(1).unwrap().strip_prefix("0.0.0.0:").unwrap();
+    let server = std::net::TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
     (&client).write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| std::io::copy(&mut &server, &mut &client));
@@ -186,7 +192,7 @@ fn a_start_uses_the_stored_keys_of_its_url_until_they_are_too_old() {
 
 #[test]
 fn a_start_needs_a_valid_file_but_no_provider() {
-    let file = tempfile::NamedTempFile::new().unwrap();
+    let file = NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
     assert!(ProviderKeys::start(&settings(path)).err().unwrap().message.contains(path));
     std::fs::write(path, TestIssuer::new(1).jwks()).unwrap();
@@ -210,7 +216,7 @@ fn unsafe_and_malformed_urls_are_refused() {
         (format!("https://127.0.0.1:{port}00000/keys"), "oauth_jwks"),
         (format!("ftp://127.0.0.1:{port}/keys"), "scheme"),
     ] {
-        let error = Source::new(&url, None, None).err().unwrap();
+        let error = Source::new(&url, None).err().unwrap();
         assert!(error.message.contains(cause) && !error.message.contains("hunter2"), "{error}");
     }
 }

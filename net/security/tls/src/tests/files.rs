@@ -3,17 +3,22 @@
 use super::*;
 use crate::client_config;
 
+const NO_CERTIFICATE: &str = "it is not a complete PEM file with a certificate";
+const NO_KEY: &str = "it is not a complete PEM file with an unencrypted private key";
+
 fn with_node() -> Pki {
     let pki = Pki::new();
     pki.issue("node", "root", NODE);
     pki
 }
 
-/// Runs the commands that a message quotes.
-fn follow(pki: &Pki, message: &str, options: &str) {
-    for command in message.split('`').skip(1).step_by(2) {
-        pki.shell(&format!("{command} {options}"));
-    }
+/// Runs the manual's command for a format, which converts the file `given`.
+fn convert(pki: &Pki, format: &str) {
+    let manual = include_str!("../../../../../docs/reference/certificates.md");
+    let row = manual.lines().find(|line| line.starts_with(&format!("| {format} |"))).expect(format);
+    let command = row.split('`').nth(1).unwrap().replace("FILE", "given");
+    let asks_for_password = command.contains("pkcs12") || format.contains("encrypted");
+    pki.shell(&format!("{command} {}", if asks_for_password { "-passin pass:secret" } else { "" }));
 }
 
 #[test]
@@ -57,38 +62,41 @@ fn files_work_as_editors_and_other_tools_save_them() {
 }
 
 #[test]
-fn the_command_in_the_message_converts_a_key() {
+fn a_file_in_utf_16_works() {
     let pki = with_node();
-    for (make, cause, options) in [
-        ("pkey -in node.key -aes256 -passout pass:secret", "encrypted", "-passin pass:secret"),
-        ("ec -in node.key -aes256 -passout pass:secret", "encrypted", "-passin pass:secret"),
-        (
-            "pkcs12 -export -in node.pem -inkey node.key -passout pass:secret",
-            "PKCS#12",
-            "-passin pass:secret",
-        ),
-        ("pkey -in node.key -outform DER", "DER", ""),
-        ("pkcs8 -topk8 -nocrypt -in node.key -outform DER", "DER", ""),
+    pki.shell("for file in root.pem node.pem node.key; do iconv -t UTF-16 $file > wide-$file; done");
+    pki.node("wide-root.pem", "wide-node.pem", "wide-node.key").unwrap();
+}
+
+#[test]
+fn the_commands_of_the_manual_convert_a_key() {
+    let pki = with_node();
+    for (make, format) in [
+        ("pkey -in node.key -aes256 -passout pass:secret", "An encrypted key"),
+        ("ec -in node.key -aes256 -passout pass:secret", "An encrypted key"),
+        ("pkcs12 -export -in node.pem -inkey node.key -passout pass:secret", "The key in PKCS#12"),
+        ("pkey -in node.key -outform DER", "A key in DER"),
+        ("pkcs8 -topk8 -nocrypt -in node.key -outform DER", "A key in DER"),
     ] {
-        pki.shell(&format!("rm -f converted.pem decrypted.pem; openssl {make} -out given"));
-        follow(&pki, &refused(pki.node("root.pem", "node.pem", "given"), cause), options);
-        let converted = if cause == "encrypted" { "decrypted.pem" } else { "converted.pem" };
-        pki.node("root.pem", "node.pem", converted).unwrap();
+        pki.shell(&format!("rm -f converted.pem; openssl {make} -out given"));
+        refused(pki.node("root.pem", "node.pem", "given"), NO_KEY);
+        convert(&pki, format);
+        pki.node("root.pem", "node.pem", "converted.pem").unwrap();
     }
 }
 
 #[test]
-fn the_command_in_the_message_converts_a_certificate() {
+fn the_commands_of_the_manual_convert_a_certificate() {
     let pki = with_node();
-    for (make, cause, options) in [
-        ("openssl x509 -in node.pem -outform DER", "DER", ""),
-        ("openssl x509 -in node.pem -trustout", "TRUSTED CERTIFICATE", ""),
-        ("openssl crl2pkcs7 -nocrl -certfile node.pem", "PKCS#7", ""),
-        ("openssl pkcs12 -export -in node.pem -inkey node.key -passout pass:a", "PKCS#12", "-passin pass:a"),
-        ("iconv -t UTF-16 node.pem", "UTF-16", ""),
+    for (make, format) in [
+        ("x509 -in node.pem -outform DER", "A certificate in DER"),
+        ("x509 -in node.pem -trustout", "OpenSSL's trusted certificate"),
+        ("crl2pkcs7 -nocrl -certfile node.pem", "Certificates in PKCS#7"),
+        ("pkcs12 -export -in node.pem -inkey node.key -passout pass:secret", "The certificates in PKCS#12"),
     ] {
-        pki.shell(&format!("rm -f converted.pem; {make} > given"));
-        follow(&pki, &refused(pki.node("root.pem", "given", "node.key"), cause), options);
+        pki.shell(&format!("rm -f converted.pem; openssl {make} -out given"));
+        refused(pki.node("root.pem", "given", "node.key"), NO_CERTIFICATE);
+        convert(&pki, format);
         pki.node("root.pem", "converted.pem", "node.key").unwrap();
     }
 }
@@ -100,18 +108,11 @@ fn a_wrong_file_is_named_with_its_cause() {
         "printf '\\xfe\\xed\\xfe\\xed\\0\\0\\0\\2' > store.jks; : > empty; head -n 3 node.pem > cut; echo hello > text
          openssl ecparam -genkey -name secp521r1 -out p521.key",
     );
+    for wrong in ["store.jks", "empty", "cut", "text", "node.csr", "node.key"] {
+        refused(pki.node("root.pem", wrong, "node.key"), &format!("{wrong}: {NO_CERTIFICATE}"));
+    }
     for (certificate, key, text) in [
-        (
-            "store.jks",
-            "node.key",
-            "store.jks: it is a Java keystore (JKS), not PEM; convert it with `keytool",
-        ),
-        ("empty", "node.key", "empty: the file is empty"),
-        ("cut", "node.key", "cut: a PEM block is truncated"),
-        ("text", "node.key", "text: it is not a PEM file"),
-        ("node.csr", "node.key", "node.csr: it is a certificate signing request"),
-        ("node.key", "node.pem", "node.key: it holds no certificate"),
-        ("node.pem", "node.pem", "node.pem: it holds no private key"),
+        ("node.pem", "node.pem", NO_KEY),
         ("node.pem", "root.key", "root.key: the private key does not match any certificate in node.pem"),
         ("node.pem", "p521.key", "p521.key: the private key is malformed or of an unsupported type"),
     ] {
@@ -129,8 +130,8 @@ fn no_message_or_debug_output_quotes_a_key() {
     // As it arrives through an environment variable.
     let one_line = Pem::new("key.pem", key.replace('\n', "\\n"));
     let message =
-        refused(NodeTls::new(&pki.read("root.pem"), &pki.read("node.pem"), &one_line, now()), "line breaks");
-    assert!(message.len() < 150 && !message.contains(key.lines().nth(1).unwrap()), "{message}");
+        refused(NodeTls::new(&pki.read("root.pem"), &pki.read("node.pem"), &one_line, now()), NO_KEY);
+    assert!(message.len() < 250 && !message.contains(key.lines().nth(1).unwrap()), "{message}");
     assert_eq!(format!("{one_line:?}"), r#"Pem { name: "key.pem", .. }"#);
     assert_eq!(
         pki.read("root.key root.pem").certificates_only().unwrap().as_bytes(),
