@@ -81,7 +81,7 @@ impl Limit {
         Some(part.ratios_to(self.figure, least)).filter(|ratios| !ratios.is_empty())
     }
 
-    /// `batches records/s`, `ack p50 ÷ host_floor`,
+    /// `batches records/s`, `ack p50 ÷ backend_baseline`,
     /// `large bytes/s ÷ min(loopback, write_1m ÷ amplification)`.
     fn name(&self) -> String {
         let (figure, unit) = self.figure.text();

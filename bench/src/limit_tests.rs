@@ -1,7 +1,7 @@
 //! Tests of targets and their verdicts.
 
 use super::*;
-use crate::measure::{JournalTurns, Sample, Verdict};
+use crate::measure::{JournalWraps, Sample, Verdict};
 use std::time::Duration;
 
 /// A series with the given bytes per second in each round.
@@ -48,15 +48,15 @@ fn a_limit_kept_over_too_few_journal_turns_does_not_hold() {
     all[0]
         .samples
         .iter_mut()
-        .for_each(|s| s.journal = Some(JournalTurns { turns: 0.2, ..JournalTurns::default() }));
+        .for_each(|s| s.journal = Some(JournalWraps { wraps: 0.2, ..JournalWraps::default() }));
     let limit = Limit::at_least("part", Figure::Bytes, 50.0, vec![Base::One]);
-    assert_eq!(limit.judge(&all).unwrap().verdict, Verdict::EmptyJournal, "1.8 turns in all");
+    assert_eq!(limit.judge(&all).unwrap().verdict, Verdict::EmptyJournal, "1.8 wraps in all");
 }
 
 #[test]
 fn a_limit_on_a_part_that_did_not_run_claims_nothing() {
     let all = [series("part", &[50])];
-    assert!(Limit::at_most("part", Figure::Bytes, 1.0, "floor").judge(&all).is_none());
+    assert!(Limit::at_most("part", Figure::Bytes, 1.0, "baseline").judge(&all).is_none());
     assert!(Limit::at_most("ack", Figure::Bytes, 1.0, "part").judge(&all).is_none());
 }
 

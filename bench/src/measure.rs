@@ -15,7 +15,7 @@ pub use accounts::{Account, Watch};
 pub use claim::{Claim, Sense, Verdict};
 pub use figures::{Figures, Ratios};
 pub use histogram::{Histogram, Point};
-pub use journal::{JournalTurns, ServerCounters};
+pub use journal::{JournalWraps, ServerCounters};
 pub use round_stats::RoundStats;
 pub use rounds::{Part, RunAs, Sample, Series, run_rounds};
 pub use server::{ServerFigures, ServerUse};

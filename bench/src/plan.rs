@@ -7,7 +7,7 @@ use crate::baseline::{BackendEntry, FileSizes, Pins, Testbed};
 use crate::error::failed;
 use crate::limit::Limit;
 use crate::measure::claim::ROUNDS_MIN;
-use crate::measure::journal::TURNS_MIN;
+use crate::measure::journal::WRAPS_MIN;
 use crate::measure::{Part, RoundStats, Series, Verdict, run_rounds};
 use crate::profile;
 use crate::report::progress::Progress;
@@ -138,7 +138,7 @@ pub fn execute(mut plan: Plan, environment: &Environment, common: &Common) -> Re
     })?;
     let mut document = Document::of(plan.bench, &all, &plan.result, &plan.baseline, &plan.backend_baseline);
     document.claims = plan.limits.iter().filter_map(|limit| limit.judge(&all)).collect();
-    document.host = environment.backend.name().to_owned();
+    document.io_backend = environment.backend.name().to_owned();
     document.durability = plan.durability;
     document.started = environment.started.clone();
     document.machine = environment.facts.clone();
@@ -194,11 +194,11 @@ fn notes(document: &Document, all: &[Series], environment: &Environment) -> Vec<
         let rounds = plural(document.rounds as u64, "round");
         notes.push(format!("{rounds}: a verdict needs {ROUNDS_MIN} or more"));
     }
-    let empty = |part: &&PartReport| part.journal.is_some_and(|journal| journal.turns < TURNS_MIN);
+    let empty = |part: &&PartReport| part.journal.is_some_and(|journal| journal.wraps < WRAPS_MIN);
     let parts: Vec<&str> = document.parts.iter().filter(empty).map(|part| part.name.as_str()).collect();
     if !parts.is_empty() {
         notes.push(format!(
-            "the journal wrapped fewer than {TURNS_MIN} times during {}, so the result is not \
+            "the journal wrapped fewer than {WRAPS_MIN} times during {}, so the result is not \
              representative; measure longer",
             parts.join(", ")
         ));

@@ -95,13 +95,13 @@ impl BackendBaseline {
     /// A round trip with a durable 4 KiB write, with one request in flight.
     pub fn one_in_flight(testbed: &Arc<Testbed>, backend: &BackendEntry) -> BackendBaseline {
         let about = "256 B request, durable 4 KiB write, response; one in flight";
-        BackendBaseline::new(testbed, backend, Shape::OneInFlight, "host_floor", about)
+        BackendBaseline::new(testbed, backend, Shape::OneInFlight, "backend_baseline", about)
     }
 
     /// 256 requests in flight on one connection, with group commit.
     pub fn pipelined(testbed: &Arc<Testbed>, backend: &BackendEntry) -> BackendBaseline {
         let about = "256 B requests, group commit with one write at a time; 256 in flight on one connection";
-        BackendBaseline::new(testbed, backend, Shape::Pipelined, "host_floor_pipelined", about)
+        BackendBaseline::new(testbed, backend, Shape::Pipelined, "backend_baseline_pipelined", about)
     }
 
     /// Appends `suffix` to the part's name, for runs with several backends.

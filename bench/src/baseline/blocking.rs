@@ -45,7 +45,7 @@ impl Blocking {
 
 impl Part for Blocking {
     fn name(&self) -> &str {
-        if self.durable { "floor" } else { "round_trip" }
+        if self.durable { "baseline" } else { "round_trip" }
     }
 
     fn about(&self) -> &str {

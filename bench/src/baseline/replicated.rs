@@ -38,7 +38,7 @@ impl Replicated {
     pub fn new(testbed: &Arc<Testbed>) -> Result<Replicated> {
         let file = |name| testbed.written(name);
         let files = [file("leader")?, file("follower-1")?, file("follower-2")?];
-        Ok(Replicated { name: "replicated_floor", testbed: testbed.clone(), files })
+        Ok(Replicated { name: "replicated_baseline", testbed: testbed.clone(), files })
     }
 
     /// A second part with another name that uses the same files.

@@ -1,7 +1,7 @@
 //! The verdict on a performance target. It is based on the median of the rounds and reports their range. A
 //! target never counts as met with fewer than [`ROUNDS_MIN`] rounds.
 
-use super::journal::{JournalTurns, TURNS_MIN};
+use super::journal::{JournalWraps, WRAPS_MIN};
 use super::round_stats::RoundStats;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ pub enum Verdict {
 /// A target with its measured value.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Claim {
-    /// A description of the value, such as `ack p50 ÷ host_floor`.
+    /// A description of the value, such as `ack p50 ÷ backend_baseline`.
     pub name: String,
     /// The part that is judged.
     pub part: String,
@@ -93,8 +93,8 @@ impl Claim {
 
     /// Withdraws a positive verdict if the journal did not wrap often enough. A missed target stays missed.
     #[must_use]
-    pub fn over(mut self, journal: Option<JournalTurns>) -> Claim {
-        let empty = journal.is_some_and(|journal| journal.turns < TURNS_MIN);
+    pub fn over(mut self, journal: Option<JournalWraps>) -> Claim {
+        let empty = journal.is_some_and(|journal| journal.wraps < WRAPS_MIN);
         if empty && self.verdict == Verdict::Holds {
             self.verdict = Verdict::EmptyJournal;
         }
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_target_met_with_an_empty_journal_does_not_count() {
-        let turned = |turns| Some(JournalTurns { turns, ..JournalTurns::default() });
+        let turned = |wraps| Some(JournalWraps { wraps, ..JournalWraps::default() });
         let holds = Claim::judge("p50", "ack", Sense::AtMost, 1.2, &[1.0; 9]);
         assert_eq!(holds.clone().over(turned(1.9)).verdict, Verdict::EmptyJournal);
         assert_eq!(holds.clone().over(turned(2.0)).verdict, Verdict::Holds);

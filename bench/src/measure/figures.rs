@@ -34,15 +34,15 @@ pub struct Figures {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Ratios {
     /// p50 relative to the blocking baseline.
-    pub floor_p50: f64,
+    pub baseline_p50: f64,
     /// p99 relative to the blocking baseline.
-    pub floor_p99: f64,
+    pub baseline_p99: f64,
     /// p99.9 relative to the blocking baseline.
-    pub floor_p999: f64,
+    pub baseline_p999: f64,
     /// p50 relative to the backend baseline.
-    pub host_floor_p50: f64,
+    pub backend_baseline_p50: f64,
     /// p99 relative to the backend baseline.
-    pub host_floor_p99: f64,
+    pub backend_baseline_p99: f64,
 }
 
 /// A metric by which parts are compared.

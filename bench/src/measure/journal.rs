@@ -7,23 +7,23 @@ use std::ops::AddAssign;
 use std::time::Duration;
 
 /// The minimum number of journal wraps for a valid result.
-pub const TURNS_MIN: f64 = 2.0;
+pub const WRAPS_MIN: f64 = 2.0;
 
 /// The journal's activity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct JournalTurns {
+pub struct JournalWraps {
     /// How many times the journal wrapped around.
-    pub turns: f64,
+    pub wraps: f64,
     /// Bytes flushed to segments.
-    pub bytes_spread: u64,
+    pub flushed_bytes: u64,
     /// Checkpoints taken.
     pub checkpoints: u64,
 }
 
-impl AddAssign for JournalTurns {
-    fn add_assign(&mut self, other: JournalTurns) {
-        self.turns += other.turns;
-        self.bytes_spread += other.bytes_spread;
+impl AddAssign for JournalWraps {
+    fn add_assign(&mut self, other: JournalWraps) {
+        self.wraps += other.wraps;
+        self.flushed_bytes += other.flushed_bytes;
         self.checkpoints += other.checkpoints;
     }
 }
@@ -32,7 +32,7 @@ impl AddAssign for JournalTurns {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ServerCounters {
     /// Journal wraps of the shard with the most.
-    pub turns: f64,
+    pub wraps: f64,
     /// Bytes flushed to segments.
     pub segment_flush_bytes: u64,
     /// Checkpoints taken.
@@ -55,7 +55,7 @@ pub struct ServerCounters {
 
 impl AddAssign for ServerCounters {
     fn add_assign(&mut self, other: ServerCounters) {
-        self.turns = self.turns.max(other.turns);
+        self.wraps = self.wraps.max(other.wraps);
         self.segment_flush_bytes += other.segment_flush_bytes;
         self.checkpoints += other.checkpoints;
         self.rolls += other.rolls;
@@ -70,11 +70,11 @@ impl AddAssign for ServerCounters {
 
 impl ServerCounters {
     /// The journal activity since `before`. If the server restarted in between, it counts from the restart.
-    pub fn since(self, before: ServerCounters) -> JournalTurns {
+    pub fn since(self, before: ServerCounters) -> JournalWraps {
         let grown = |now: u64, before: u64| now.checked_sub(before).unwrap_or(now);
-        JournalTurns {
-            turns: if self.turns < before.turns { self.turns } else { self.turns - before.turns },
-            bytes_spread: grown(self.segment_flush_bytes, before.segment_flush_bytes),
+        JournalWraps {
+            wraps: if self.wraps < before.wraps { self.wraps } else { self.wraps - before.wraps },
+            flushed_bytes: grown(self.segment_flush_bytes, before.segment_flush_bytes),
             checkpoints: grown(self.checkpoints, before.checkpoints),
         }
     }
@@ -94,7 +94,7 @@ impl ServerCounters {
     pub fn activities(self, before: ServerCounters) -> impl Iterator<Item = (&'static str, Duration)> {
         let slow = Duration::from_micros(self.slow_us.saturating_sub(before.slow_us));
         let kinds = [
-            ("spread", self.segment_flush_bytes > before.segment_flush_bytes, Duration::ZERO),
+            ("flush", self.segment_flush_bytes > before.segment_flush_bytes, Duration::ZERO),
             ("checkpoint", self.checkpoints > before.checkpoints, Duration::ZERO),
             ("roll", self.rolls > before.rolls, Duration::ZERO),
             ("retention", self.deletions > before.deletions, Duration::ZERO),
@@ -108,17 +108,17 @@ impl ServerCounters {
 mod tests {
     use super::*;
 
-    fn at(turns: f64, bytes_spread: u64, checkpoints: u64) -> ServerCounters {
-        ServerCounters { turns, segment_flush_bytes: bytes_spread, checkpoints, ..ServerCounters::default() }
+    fn at(wraps: f64, flushed_bytes: u64, checkpoints: u64) -> ServerCounters {
+        ServerCounters { wraps, segment_flush_bytes: flushed_bytes, checkpoints, ..ServerCounters::default() }
     }
 
     #[test]
     fn counters_that_reset_count_from_the_restart() {
-        let turned = JournalTurns { turns: 2.0, bytes_spread: 80, checkpoints: 2 };
+        let turned = JournalWraps { wraps: 2.0, flushed_bytes: 80, checkpoints: 2 };
         assert_eq!(at(7.0, 90, 7).since(at(5.0, 10, 5)), turned);
         assert_eq!(
             at(0.5, 1, 0).since(at(5.0, 10, 5)),
-            JournalTurns { turns: 0.5, bytes_spread: 1, checkpoints: 0 }
+            JournalWraps { wraps: 0.5, flushed_bytes: 1, checkpoints: 0 }
         );
     }
 
@@ -126,7 +126,7 @@ mod tests {
     fn only_increased_counters_are_activities() {
         let kinds =
             |now: ServerCounters| now.activities(at(1.0, 10, 5)).map(|(kind, _)| kind).collect::<Vec<_>>();
-        assert_eq!(kinds(at(1.0, 11, 6)), ["spread", "checkpoint"]);
+        assert_eq!(kinds(at(1.0, 11, 6)), ["flush", "checkpoint"]);
         assert_eq!(kinds(ServerCounters { rolls: 1, deletions: 1, ..at(9.0, 10, 5) }), ["roll", "retention"]);
     }
 }

@@ -4,7 +4,7 @@
 use super::accounts::Account;
 use super::figures::{Figure, Figures, Ratios};
 use super::histogram::Histogram;
-use super::journal::JournalTurns;
+use super::journal::JournalWraps;
 use super::round_stats::RoundStats;
 use super::server::{ServerFigures, ServerUse};
 use super::stalls::Stall;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// One repeatable measurement. A part starts and stops everything that it needs within a run, so that it uses
 /// no resources while other parts run.
 pub trait Part {
-    /// A short name, unique in a run: `floor`.
+    /// A short name, unique in a run: `baseline`.
     fn name(&self) -> &str;
     /// A one-line description.
     fn about(&self) -> &str;
@@ -75,7 +75,7 @@ pub struct Sample {
     /// The run's resource use.
     pub account: Account,
     /// The server's journal activity, if a server ran.
-    pub journal: Option<JournalTurns>,
+    pub journal: Option<JournalWraps>,
     /// The server's resource use; all zero if no server is monitored.
     pub server: ServerUse,
 }
@@ -160,7 +160,7 @@ impl Series {
     }
 
     /// The server's total journal activity, if a server ran.
-    pub fn journal(&self) -> Option<JournalTurns> {
+    pub fn journal(&self) -> Option<JournalWraps> {
         let kept = self.samples.iter().filter_map(|sample| sample.journal);
         kept.fold(None, |all, one| {
             let mut sum = all.unwrap_or_default();
@@ -192,11 +192,11 @@ impl Ratios {
             RoundStats::of(result.ratios(base, figure)).map_or(0.0, |spread| spread.median)
         };
         Ratios {
-            floor_p50: median(baseline, Figure::P50),
-            floor_p99: median(baseline, Figure::P99),
-            floor_p999: median(baseline, Figure::P999),
-            host_floor_p50: median(backend_baseline, Figure::P50),
-            host_floor_p99: median(backend_baseline, Figure::P99),
+            baseline_p50: median(baseline, Figure::P50),
+            baseline_p99: median(baseline, Figure::P99),
+            baseline_p999: median(baseline, Figure::P999),
+            backend_baseline_p50: median(backend_baseline, Figure::P50),
+            backend_baseline_p99: median(backend_baseline, Figure::P99),
         }
     }
 }

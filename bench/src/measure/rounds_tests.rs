@@ -73,12 +73,15 @@ fn figures_are_medians_of_rounds_but_the_maximum_is_the_worst() {
 #[test]
 fn ratios_are_taken_within_a_round_so_that_a_slow_machine_cancels_out() {
     let result = series(&[&[20], &[200], &[2_000]]);
-    let floor = series(&[&[10], &[100], &[1_000]]);
-    let ratios = result.ratios(&floor, Figure::P50);
+    let baseline = series(&[&[10], &[100], &[1_000]]);
+    let ratios = result.ratios(&baseline, Figure::P50);
     assert_eq!(ratios.len(), 3);
     assert!(ratios.iter().all(|r| (r - 2.0).abs() < 0.01), "{ratios:?}");
-    let all = Ratios::of(&result, &floor, &result);
-    assert!((all.floor_p99 - 2.0).abs() < 0.01 && (all.host_floor_p50 - 1.0).abs() < 1e-9, "{all:?}");
+    let all = Ratios::of(&result, &baseline, &result);
+    assert!(
+        (all.baseline_p99 - 2.0).abs() < 0.01 && (all.backend_baseline_p50 - 1.0).abs() < 1e-9,
+        "{all:?}"
+    );
 }
 
 #[test]
@@ -92,12 +95,12 @@ fn a_base_without_latencies_gives_no_ratio_instead_of_infinity() {
 #[test]
 fn a_round_that_measured_nothing_does_not_pass_for_a_fast_one() {
     let result = series(&[&[20], &[], &[30]]);
-    let floor = series(&[&[10], &[10], &[10]]);
-    assert_eq!(result.ratios(&floor, Figure::P50).len(), 2, "and so a claim has a round less");
+    let baseline = series(&[&[10], &[10], &[10]]);
+    assert_eq!(result.ratios(&baseline, Figure::P50).len(), 2, "and so a claim has a round less");
     assert!((result.figures().p50_us - 25.0).abs() < 0.1);
     assert!(result.round_stats(Figure::P50).unwrap().min > 0.0);
     assert_eq!(
-        result.ratios(&floor, Figure::Records),
+        result.ratios(&baseline, Figure::Records),
         [1.0, 0.0, 1.0],
         "no records are a bad round and count"
     );

@@ -15,7 +15,7 @@ pub struct Stall {
     pub due: Duration,
     /// How long it took.
     pub latency: Duration,
-    /// What the server did meanwhile: `spread` (segment flush), `checkpoint`, `roll`, `retention`; or
+    /// What the server did meanwhile: `flush` (to segments), `checkpoint`, `roll`, `retention`; or
     /// [`NO_EVENT`].
     pub cause: String,
 }
@@ -117,7 +117,7 @@ mod tests {
             event(90, 101, "roll", 0),
             event(95, 105, "slow device", 7),
             event(105, 200, "checkpoint", 0),
-            event(110, 300, "spread", 0),
+            event(110, 300, "flush", 0),
         ];
         let kept = stalls.explained_by(&events);
         assert_eq!(kept[0].cause, "checkpoint + roll + slow device 7 ms");

@@ -3,7 +3,7 @@
 
 use super::machine::MachineInfo;
 use crate::measure::figures::Figure;
-use crate::measure::{Account, Claim, Figures, JournalTurns, Point, Ratios, RoundStats, Series, Stall};
+use crate::measure::{Account, Claim, Figures, JournalWraps, Point, Ratios, RoundStats, Series, Stall};
 use crate::profile::Profile;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ pub struct Document {
     /// When it started: `2026-11-22T08:15:00Z`.
     pub started: String,
     /// The I/O backend, such as `glommio`.
-    pub host: String,
+    pub io_backend: String,
     /// What an ack guaranteed, such as `quorum-durable`.
     pub durability: String,
     /// Interleaved rounds.
@@ -24,9 +24,9 @@ pub struct Document {
     /// The results of the main part.
     pub result: Figures,
     /// The blocking baseline of the same run.
-    pub floor: Figures,
+    pub baseline: Figures,
     /// The backend baseline of the same run.
-    pub host_floor: Figures,
+    pub backend_baseline: Figures,
     /// The main result relative to the baselines.
     pub ratio: Ratios,
     /// The name of the main part.
@@ -38,7 +38,7 @@ pub struct Document {
     /// Every part of the run.
     pub parts: Vec<PartReport>,
     /// The server's journal activity during the main part, if a server ran.
-    pub journal: Option<JournalTurns>,
+    pub journal: Option<JournalWraps>,
     /// The longest stalls with their causes, for open-loop loads.
     pub stalls: Vec<Stall>,
     /// The machine.
@@ -67,7 +67,7 @@ pub struct PartReport {
     /// The resource use of all its rounds.
     pub account: Account,
     /// The server's journal activity in all its rounds, if a server ran.
-    pub journal: Option<JournalTurns>,
+    pub journal: Option<JournalWraps>,
 }
 
 impl PartReport {
@@ -127,22 +127,30 @@ fn timeline(series: &Series) -> Vec<f64> {
 impl Document {
     /// Builds the report data. The main part and the baselines are looked up by name, and a missing one gives
     /// zeros.
-    pub fn of(bench: &str, series: &[Series], result: &str, floor: &str, host_floor: &str) -> Document {
+    pub fn of(
+        bench: &str,
+        series: &[Series],
+        result: &str,
+        baseline: &str,
+        backend_baseline: &str,
+    ) -> Document {
         let find = |name: &str| series.iter().find(|series| series.name == name);
         let figures = |name: &str| find(name).map(Series::figures).unwrap_or_default();
-        let ratio = match (find(result), find(floor), find(host_floor)) {
-            (Some(result), Some(floor), Some(host_floor)) => Ratios::of(result, floor, host_floor),
+        let ratio = match (find(result), find(baseline), find(backend_baseline)) {
+            (Some(result), Some(baseline), Some(backend_baseline)) => {
+                Ratios::of(result, baseline, backend_baseline)
+            }
             _ => Ratios::default(),
         };
         Document {
             bench: bench.to_owned(),
             started: String::new(),
-            host: String::new(),
+            io_backend: String::new(),
             durability: String::new(),
             rounds: series.iter().map(|series| series.samples.len()).max().unwrap_or(0),
             result: figures(result),
-            floor: figures(floor),
-            host_floor: figures(host_floor),
+            baseline: figures(baseline),
+            backend_baseline: figures(backend_baseline),
             ratio,
             result_part: result.to_owned(),
             claims: Vec::new(),

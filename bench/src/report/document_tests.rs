@@ -9,28 +9,34 @@ use std::time::Duration;
 pub(crate) fn example() -> Document {
     let series = [
         part("write_4k", 70.0, 1),
-        part("floor", 100.0, 1),
-        part("host_floor", 150.0, 1),
-        part("host_floor_pipelined", 420.0, 256),
+        part("baseline", 100.0, 1),
+        part("backend_baseline", 150.0, 1),
+        part("backend_baseline_pipelined", 420.0, 256),
     ];
-    let mut document = Document::of("floor", &series, "host_floor", "floor", "host_floor");
+    let mut document = Document::of("baseline", &series, "backend_baseline", "baseline", "backend_baseline");
     let ratios = series[2].ratios(&series[1], Figure::P50);
-    document.claims.push(Claim::judge("host_floor p50 ÷ floor", "host_floor", Sense::AtMost, 1.3, &ratios));
     document.claims.push(Claim::judge(
-        "host_floor p50 ÷ floor",
-        "host_floor",
+        "backend_baseline p50 ÷ baseline",
+        "backend_baseline",
+        Sense::AtMost,
+        1.3,
+        &ratios,
+    ));
+    document.claims.push(Claim::judge(
+        "backend_baseline p50 ÷ baseline",
+        "backend_baseline",
         Sense::AtMost,
         2.0,
         &ratios[..3],
     ));
     document.claims.push(Claim::judge(
-        "host_floor_pipelined records/s ÷ floor",
-        "host_floor_pipelined",
+        "backend_baseline_pipelined records/s ÷ baseline",
+        "backend_baseline_pipelined",
         Sense::AtLeast,
         1.5,
         &[2.0; 9],
     ));
-    document.host = "glommio".into();
+    document.io_backend = "glommio".into();
     document.durability = "O_DIRECT + O_DSYNC <\"&'>".into();
     document.started = utc(1_795_680_000_000);
     document
@@ -57,18 +63,22 @@ fn part(name: &str, us: f64, in_flight: u64) -> Series {
 #[test]
 fn the_json_has_every_promised_field() {
     let json: serde_json::Value = serde_json::from_str(&example().json()).unwrap();
-    for field in ["bench", "host", "durability", "rounds", "result", "floor", "host_floor", "ratio"] {
+    for field in
+        ["bench", "io_backend", "durability", "rounds", "result", "baseline", "backend_baseline", "ratio"]
+    {
         assert!(!json[field].is_null(), "{field}");
     }
-    for part in ["result", "floor", "host_floor"] {
+    for part in ["result", "baseline", "backend_baseline"] {
         for figure in ["p50_us", "p99_us", "p999_us", "max_us", "records_per_s", "bytes_per_s"] {
             assert!(json[part][figure].as_f64().unwrap() > 0.0, "{part}.{figure}");
         }
     }
-    for ratio in ["floor_p50", "floor_p99", "floor_p999", "host_floor_p50", "host_floor_p99"] {
+    for ratio in
+        ["baseline_p50", "baseline_p99", "baseline_p999", "backend_baseline_p50", "backend_baseline_p99"]
+    {
         assert!(json["ratio"][ratio].as_f64().unwrap() > 0.0, "{ratio}");
     }
-    assert!((json["ratio"]["floor_p50"].as_f64().unwrap() - 1.5).abs() < 0.01);
+    assert!((json["ratio"]["baseline_p50"].as_f64().unwrap() - 1.5).abs() < 0.01);
     assert_eq!(json["rounds"], 9);
 }
 
@@ -88,8 +98,8 @@ fn a_missed_claim_fails_the_run_but_a_hint_does_not() {
 
 #[test]
 fn a_part_that_did_not_run_gives_zeros_and_no_ratio() {
-    let document = Document::of("ack", &[part("ack", 200.0, 1)], "ack", "floor", "host_floor");
-    assert_eq!(document.floor, Figures::default());
+    let document = Document::of("ack", &[part("ack", 200.0, 1)], "ack", "baseline", "backend_baseline");
+    assert_eq!(document.baseline, Figures::default());
     assert_eq!(document.ratio, Ratios::default());
 }
 

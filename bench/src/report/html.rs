@@ -46,7 +46,7 @@ fn head(page: &mut String, document: &Document, title: &str) {
     let _ = write!(page, "<header><h1>{title}</h1><p class=\"sub\">");
     let chips = [
         format!("result <b>{}</b>", escape(&document.result_part)),
-        format!("I/O backend <b>{}</b>", escape(&document.host)),
+        format!("I/O backend <b>{}</b>", escape(&document.io_backend)),
         format!("durability <b>{}</b>", escape(&document.durability)),
         format!("<b>{}</b>", units::plural(document.rounds as u64, "interleaved round")),
         started,
@@ -61,16 +61,20 @@ fn head(page: &mut String, document: &Document, title: &str) {
 fn tiles(page: &mut String, document: &Document) {
     let result = &document.result;
     let ratio = &document.ratio;
-    let against = |floor: f64, backend: f64| match (floor > 0.0, backend > 0.0) {
+    let against = |baseline: f64, backend: f64| match (baseline > 0.0, backend > 0.0) {
         (false, false) => String::new(),
         _ => {
-            format!("{} × baseline · {} × backend baseline", units::multiple(floor), units::multiple(backend))
+            format!(
+                "{} × baseline · {} × backend baseline",
+                units::multiple(baseline),
+                units::multiple(backend)
+            )
         }
     };
     let tiles = [
-        ("p50", units::latency(result.p50_us), against(ratio.floor_p50, ratio.host_floor_p50)),
-        ("p99", units::latency(result.p99_us), against(ratio.floor_p99, ratio.host_floor_p99)),
-        ("p99.9", units::latency(result.p999_us), against_floor(ratio.floor_p999)),
+        ("p50", units::latency(result.p50_us), against(ratio.baseline_p50, ratio.backend_baseline_p50)),
+        ("p99", units::latency(result.p99_us), against(ratio.baseline_p99, ratio.backend_baseline_p99)),
+        ("p99.9", units::latency(result.p999_us), against_baseline(ratio.baseline_p999)),
         (
             "records per second",
             units::rate(result.records_per_s),
@@ -87,8 +91,8 @@ fn tiles(page: &mut String, document: &Document) {
     let _ = write!(page, "</section>");
 }
 
-fn against_floor(floor: f64) -> String {
-    if floor > 0.0 { format!("{} × baseline", units::multiple(floor)) } else { String::new() }
+fn against_baseline(baseline: f64) -> String {
+    if baseline > 0.0 { format!("{} × baseline", units::multiple(baseline)) } else { String::new() }
 }
 
 fn notes(page: &mut String, document: &Document) {
@@ -355,11 +359,11 @@ fn facts(page: &mut String, document: &Document) {
         let _ = write!(page, "<dt>{}</dt><dd>{}</dd>", escape(name), escape(value));
     }
     if let Some(journal) = document.journal {
-        let _ = write!(page, "<dt>journal wraps</dt><dd>{}</dd>", units::digits(journal.turns));
+        let _ = write!(page, "<dt>journal wraps</dt><dd>{}</dd>", units::digits(journal.wraps));
         let _ = write!(
             page,
             "<dt>flushed to segments</dt><dd>{}</dd>",
-            units::bytes(journal.bytes_spread as f64)
+            units::bytes(journal.flushed_bytes as f64)
         );
         let _ = write!(page, "<dt>checkpoints</dt><dd>{}</dd>", journal.checkpoints);
     }

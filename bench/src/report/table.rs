@@ -9,7 +9,7 @@ use tabular::{Row, Table};
 pub fn text(document: &Document) -> String {
     let mut text = String::new();
     let rounds = units::plural(document.rounds as u64, "round");
-    let head = [&document.bench, &document.host, &document.durability, &rounds, &document.started];
+    let head = [&document.bench, &document.io_backend, &document.durability, &rounds, &document.started];
     let _ = writeln!(text, "\nflumen bench {}", head.map(String::as_str).join("  ·  "));
     let machine = &document.machine;
     let _ = writeln!(
@@ -21,15 +21,16 @@ pub fn text(document: &Document) -> String {
     let _ = writeln!(text, "{}\n", configuration.collect::<Vec<_>>().join("  ·  "));
     text.push_str(&align(&figures(document)));
     let ratio = &document.ratio;
-    if ratio.floor_p50 > 0.0 {
-        let [p50, p99, p999] = [ratio.floor_p50, ratio.floor_p99, ratio.floor_p999].map(units::multiple);
-        let _ = write!(text, "\n{} ÷ floor: p50 {p50}, p99 {p99}, p99.9 {p999}", document.result_part);
-        let [p50, p99] = [ratio.host_floor_p50, ratio.host_floor_p99].map(units::multiple);
-        let _ = writeln!(text, "  ·  ÷ host floor: p50 {p50}, p99 {p99}");
+    if ratio.baseline_p50 > 0.0 {
+        let [p50, p99, p999] =
+            [ratio.baseline_p50, ratio.baseline_p99, ratio.baseline_p999].map(units::multiple);
+        let _ = write!(text, "\n{} ÷ baseline: p50 {p50}, p99 {p99}, p99.9 {p999}", document.result_part);
+        let [p50, p99] = [ratio.backend_baseline_p50, ratio.backend_baseline_p99].map(units::multiple);
+        let _ = writeln!(text, "  ·  ÷ backend baseline: p50 {p50}, p99 {p99}");
     }
     if let Some(journal) = document.journal {
-        let spread = units::bytes(journal.bytes_spread as f64);
-        let _ = write!(text, "\njournal: {} turns, {spread} spread", units::digits(journal.turns));
+        let flushed = units::bytes(journal.flushed_bytes as f64);
+        let _ = write!(text, "\njournal: {} wraps, {flushed} flushed", units::digits(journal.wraps));
         let _ = writeln!(text, ", {}", units::plural(journal.checkpoints, "checkpoint"));
     }
     if !document.claims.is_empty() {
@@ -118,7 +119,9 @@ mod tests {
     #[test]
     fn the_text_report_has_result_ratios_and_verdicts() {
         let text = text(&example());
-        for word in ["host_floor ÷ floor: p50 1.50", "missed", "too few rounds", "9 rounds", "glommio"] {
+        for word in
+            ["backend_baseline ÷ baseline: p50 1.50", "missed", "too few rounds", "9 rounds", "glommio"]
+        {
             assert!(text.contains(word), "{word} in {text}");
         }
     }

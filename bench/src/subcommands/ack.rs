@@ -26,11 +26,11 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
         durability,
         parts,
         result: "ack".to_owned(),
-        baseline: "floor".to_owned(),
-        backend_baseline: "host_floor".to_owned(),
+        baseline: "baseline".to_owned(),
+        backend_baseline: "backend_baseline".to_owned(),
         limits: vec![
-            Limit::at_most("ack", Figure::P50, 1.2, "host_floor"),
-            Limit::at_most("ack", Figure::P99, 1.5, "host_floor"),
+            Limit::at_most("ack", Figure::P50, 1.2, "backend_baseline"),
+            Limit::at_most("ack", Figure::P99, 1.5, "backend_baseline"),
         ],
     })
 }

@@ -43,12 +43,12 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
         parts.extend(of_node(environment, backend, common, nodes)?);
     }
     Ok(Plan {
-        bench: "hosts",
+        bench: "backends",
         durability: "quorum-durable, but ack_memory: quorum-memory".to_owned(),
         parts,
         result: "ack".to_owned(),
-        baseline: "floor".to_owned(),
-        backend_baseline: "host_floor".to_owned(),
+        baseline: "baseline".to_owned(),
+        backend_baseline: "backend_baseline".to_owned(),
         limits: limits(),
     })
 }
@@ -101,9 +101,9 @@ fn limits() -> Vec<Limit> {
     let as_good = |part, figure| Limit::at_least(part, figure, 1.0, vec![Base::OtherBackend]);
     let as_fast = |part, figure| Limit { bases: vec![Base::OtherBackend], ..Limit::most(part, figure, 1.0) };
     vec![
-        Limit::at_most("ack", Figure::P50, 1.3, "floor"),
-        Limit::at_most("ack", Figure::P99, 1.5, "floor"),
-        Limit::at_most("ack", Figure::P999, 3.0, "floor"),
+        Limit::at_most("ack", Figure::P50, 1.3, "baseline"),
+        Limit::at_most("ack", Figure::P99, 1.5, "baseline"),
+        Limit::at_most("ack", Figure::P999, 3.0, "baseline"),
         Limit::most("ack_parked", Figure::ServerCpu, 60.0),
         Limit::most("singles_parked", Figure::ServerCpu, 3.0),
         Limit::most("ack_parked", Figure::Enters, 3.0),

@@ -42,12 +42,12 @@ pub fn plan(environment: &Environment) -> Plan {
     parts.push(Box::new(Disk::reads(testbed)));
     parts.push(Box::new(Loopback::bandwidth(testbed)));
     Plan {
-        bench: "floor",
+        bench: "baseline",
         durability: "every answer after O_DIRECT + O_DSYNC".to_owned(),
         parts,
-        result: "host_floor".to_owned(),
-        baseline: "floor".to_owned(),
-        backend_baseline: "host_floor".to_owned(),
+        result: "backend_baseline".to_owned(),
+        baseline: "baseline".to_owned(),
+        backend_baseline: "backend_baseline".to_owned(),
         limits: Vec::new(),
     }
 }

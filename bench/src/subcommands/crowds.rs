@@ -75,8 +75,8 @@ fn plan(
         durability: subject.node.durability(),
         result: parts[0].name().to_owned(),
         parts: baselines(environment).into_iter().chain(parts).collect(),
-        baseline: "floor".to_owned(),
-        backend_baseline: "host_floor".to_owned(),
+        baseline: "baseline".to_owned(),
+        backend_baseline: "backend_baseline".to_owned(),
         limits: Vec::new(),
     }
 }

@@ -70,8 +70,8 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
         durability,
         parts,
         result: "singles".to_owned(),
-        baseline: "floor".to_owned(),
-        backend_baseline: "host_floor".to_owned(),
+        baseline: "baseline".to_owned(),
+        backend_baseline: "backend_baseline".to_owned(),
         limits: limits(),
     })
 }
@@ -79,7 +79,7 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
 fn limits() -> Vec<Limit> {
     let bandwidth = vec![Base::Part("loopback"), Base::PartByAmplification("write_1m")];
     vec![
-        Limit::at_least("singles", Figure::Records, 0.5, vec![Base::Part("host_floor_pipelined")]),
+        Limit::at_least("singles", Figure::Records, 0.5, vec![Base::Part("backend_baseline_pipelined")]),
         Limit::at_least("batches", Figure::Records, BATCHES_RECORDS, vec![Base::One]),
         Limit::at_least("large", Figure::Bytes, 0.7, bandwidth),
         Limit::at_most("partitions_1000", Figure::P50, 1.5, "partitions_1"),

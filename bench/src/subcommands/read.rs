@@ -50,8 +50,8 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
         durability: subject.node.durability(),
         parts,
         result: "delivery".to_owned(),
-        baseline: "floor".to_owned(),
-        backend_baseline: "host_floor".to_owned(),
+        baseline: "baseline".to_owned(),
+        backend_baseline: "backend_baseline".to_owned(),
         limits: vec![
             Limit::at_least(
                 "catch_up",

@@ -46,7 +46,7 @@ pub fn plan(environment: &Environment, common: &Common, members: &Arc<dyn Member
     let mut parts = baselines(environment);
     let baseline = Replicated::new(testbed)?;
     // Shows how much a catch-up slows any process that shares the disk and CPUs.
-    let bystander = Box::new(baseline.with_name("floor_filled"));
+    let bystander = Box::new(baseline.with_name("baseline_filled"));
     parts.push(Box::new(baseline));
     let (cluster, subject) = start("direct", Setup::Plain)?;
     parts.push(subject.produce("replicated", SINGLE, LoadMode::Window));
@@ -73,8 +73,8 @@ pub fn plan(environment: &Environment, common: &Common, members: &Arc<dyn Member
         durability: "quorum-durable: on two disks of three".to_owned(),
         parts,
         result: "replicated".to_owned(),
-        baseline: "floor".to_owned(),
-        backend_baseline: "host_floor".to_owned(),
+        baseline: "baseline".to_owned(),
+        backend_baseline: "backend_baseline".to_owned(),
         limits: limits(),
     })
 }
@@ -98,8 +98,8 @@ fn background_work_parts(cluster: &Arc<ThreeNodes>, subject: &NodeUnderTest) -> 
 fn limits() -> Vec<Limit> {
     let [p50_max, p99_max] = FAILOVER_US_MAX;
     vec![
-        Limit::at_most("replicated", Figure::P50, 1.5, "replicated_floor"),
-        Limit::at_most("replicated", Figure::P99, 2.0, "replicated_floor"),
+        Limit::at_most("replicated", Figure::P50, 1.5, "replicated_baseline"),
+        Limit::at_most("replicated", Figure::P99, 2.0, "replicated_baseline"),
         Limit::at_most("one_filled", Figure::P99, 3.0, "replicated"),
         Limit::at_most("one_slow", Figure::P99, 1.3, "all_well"),
         Limit::at_most("moving", Figure::P99, 3.0, "still"),

@@ -59,8 +59,8 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
         durability: "quorum-durable".to_owned(),
         parts,
         result: "restart".to_owned(),
-        baseline: "floor".to_owned(),
-        backend_baseline: "host_floor".to_owned(),
+        baseline: "baseline".to_owned(),
+        backend_baseline: "backend_baseline".to_owned(),
         limits: vec![
             serving("restart"),
             Limit::at_most("restart_tenfold", Figure::P50, 1.2, "restart"),

@@ -53,8 +53,8 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
         durability: secured.node.durability(),
         parts,
         result: "ack_tls".to_owned(),
-        baseline: "floor".to_owned(),
-        backend_baseline: "host_floor".to_owned(),
+        baseline: "baseline".to_owned(),
+        backend_baseline: "backend_baseline".to_owned(),
         limits: vec![
             Limit::at_most("ack_tls", Figure::P50, 1.15, "ack_plain"),
             Limit::at_least("batches_tls", Figure::Records, 0.7, vec![Base::Part("batches_plain")]),

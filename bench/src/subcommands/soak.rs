@@ -31,8 +31,8 @@ pub fn plan(
         durability: subject.node.durability(),
         parts,
         result: "soak".to_owned(),
-        baseline: "floor".to_owned(),
-        backend_baseline: "host_floor".to_owned(),
+        baseline: "baseline".to_owned(),
+        backend_baseline: "backend_baseline".to_owned(),
         limits: Vec::new(),
     })
 }

@@ -257,7 +257,7 @@ impl Node for NativeNode {
 
 /// How often a journal has wrapped: computed from bytes if the capacity is reported, otherwise in whole
 /// wraps. Bytes that bypassed the journal count too, because they also cause checkpoints.
-fn turns(journal: &serde_json::Value, referred_bytes: u64) -> Option<f64> {
+fn wraps(journal: &serde_json::Value, referred_bytes: u64) -> Option<f64> {
     let written = journal["bytes"]
         .as_f64()
         .map(|bytes| bytes + referred_bytes as f64)
@@ -278,7 +278,7 @@ fn counters_of(json: &str) -> Result<(u64, ServerCounters)> {
     let state: serde_json::Value = serde_json::from_str(json).map_err(|_| unexpected_frame())?;
     let count = |name: &str| state[name].as_u64().unwrap_or(0);
     let counters = ServerCounters {
-        turns: turns(&state["journal"], count("written_once_bytes")).ok_or_else(unexpected_frame)?,
+        wraps: wraps(&state["journal"], count("written_once_bytes")).ok_or_else(unexpected_frame)?,
         segment_flush_bytes: count("spread_bytes"),
         checkpoints: count("checkpoints"),
         rolls: count("segments_rolled"),

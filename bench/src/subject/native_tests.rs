@@ -260,7 +260,7 @@ fn a_delivered_request_waits_for_its_subscriber_over_both_drivers() {
 #[test]
 fn counters_come_from_the_node_and_an_unknown_topic_is_an_error() {
     let node = node();
-    assert_eq!(node.counters().unwrap().turns, 2.0);
+    assert_eq!(node.counters().unwrap().wraps, 2.0);
     let error = node.reader("nowhere").err().unwrap();
     assert_eq!(error.code, Code::UnknownTopic);
     assert_eq!(node.kill().unwrap_err().code, Code::Unsupported);
@@ -271,12 +271,12 @@ fn all_counters_except_journal_wraps_are_optional() {
     let json =
         r#"{"shard":0,"journal":{"turns":3,"bytes":9},"spread_bytes":70,"checkpoints":4,"full":false}"#;
     let (_, counters) = counters_of(json).unwrap();
-    assert_eq!((counters.turns, counters.segment_flush_bytes, counters.checkpoints), (3.0, 70, 4));
+    assert_eq!((counters.wraps, counters.segment_flush_bytes, counters.checkpoints), (3.0, 70, 4));
     assert_eq!(counters.rolls, 0);
     let (_, exact) = counters_of(r#"{"journal":{"turns":3,"bytes":96,"capacity_bytes":64}}"#).unwrap();
-    assert_eq!(exact.turns, 1.5);
+    assert_eq!(exact.wraps, 1.5);
     let once = r#"{"written_once_bytes":32,"journal":{"bytes":96,"capacity_bytes":64}}"#;
-    assert_eq!(counters_of(once).unwrap().1.turns, 2.0);
+    assert_eq!(counters_of(once).unwrap().1.wraps, 2.0);
     for json in ["{}", "", r#"{"journal":{}}"#] {
         assert_eq!(counters_of(json).unwrap_err().code, Code::Unsupported);
     }

@@ -146,12 +146,12 @@ impl NodeUnderTest {
         run_count(target.as_mut(), u64::from(load.in_flight), requests)
     }
 
-    /// Produces `load` until the journal has wrapped `turns` more times, without measuring.
-    pub fn wrap_journal(&self, load: &Load, turns: f64) -> Result<()> {
+    /// Produces `load` until the journal has wrapped `wraps` more times, without measuring.
+    pub fn wrap_journal(&self, load: &Load, wraps: f64) -> Result<()> {
         self.while_resumed(|| {
             let before = self.node.counters()?;
             let mut filled = 0;
-            while self.node.counters()?.since(before).turns < turns {
+            while self.node.counters()?.since(before).wraps < wraps {
                 if filled > TURN_BYTES_MAX {
                     let text =
                         format!("the journal did not wrap after {} GB of records", filled / 1_000_000_000);

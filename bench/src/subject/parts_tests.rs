@@ -77,9 +77,9 @@ impl Node for FakeNode {
         Ok(Box::new(FakeReader(self.taken.load(Ordering::Relaxed))))
     }
     fn counters(&self) -> Result<ServerCounters> {
-        let turns = self.taken.load(Ordering::Relaxed) as f64 / 1e6;
+        let wraps = self.taken.load(Ordering::Relaxed) as f64 / 1e6;
         let checkpoints = self.looks.fetch_add(1, Ordering::Relaxed);
-        Ok(ServerCounters { turns, checkpoints, ..ServerCounters::default() })
+        Ok(ServerCounters { wraps, checkpoints, ..ServerCounters::default() })
     }
     fn idle_connections(&self, _: usize) -> Result<IdleConnections> {
         Ok(IdleConnections::default())
@@ -116,7 +116,7 @@ fn a_closed_loop_part_reports_journal_wraps() {
     let (_dir, scene) = scene(FakeNode::default());
     let sample = scene.produce("window", LOAD, LoadMode::Window).run(SHORT).unwrap();
     assert!(sample.records > 0 && sample.bytes == sample.records * 256);
-    assert!(sample.journal.unwrap().turns > 0.0);
+    assert!(sample.journal.unwrap().wraps > 0.0);
 }
 
 #[test]

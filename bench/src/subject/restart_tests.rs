@@ -57,8 +57,8 @@ impl Node for Fake {
         Err(Error::new(Code::Unsupported, "this fake has no reader"))
     }
     fn counters(&self) -> Result<ServerCounters> {
-        let turns = (self.0.bytes.load(Ordering::Relaxed) / TURN_BYTES) as f64;
-        Ok(ServerCounters { turns, ..ServerCounters::default() })
+        let wraps = (self.0.bytes.load(Ordering::Relaxed) / TURN_BYTES) as f64;
+        Ok(ServerCounters { wraps, ..ServerCounters::default() })
     }
     fn idle_connections(&self, _: usize) -> Result<IdleConnections> {
         Ok(IdleConnections::default())

@@ -66,8 +66,8 @@ mod tests {
     #[test]
     fn a_continuing_activity_is_one_event() {
         let ms = Duration::from_millis;
-        let at = |bytes_spread, checkpoints| ServerCounters {
-            segment_flush_bytes: bytes_spread,
+        let at = |flushed_bytes, checkpoints| ServerCounters {
+            segment_flush_bytes: flushed_bytes,
             checkpoints,
             ..ServerCounters::default()
         };
@@ -82,7 +82,7 @@ mod tests {
         };
         assert_eq!(
             log.events,
-            [event(0, 100, "spread"), event(50, 100, "checkpoint"), event(150, 200, "spread")]
+            [event(0, 100, "flush"), event(50, 100, "checkpoint"), event(150, 200, "flush")]
         );
     }
 
