@@ -209,13 +209,7 @@ pub(crate) fn legend<P>(page: &mut String, lines: &[Line<'_, P>]) {
     let _ = write!(page, "<figcaption>");
     for line in lines {
         let weight = if line.bold { " bold" } else { "" };
-        let class = plot::class(line.colour);
-        let _ = write!(page, "<span class=\"key{weight}\"><svg viewBox=\"0 0 22 8\" aria-hidden=\"true\">");
-        let _ = write!(
-            page,
-            "<path class=\"line {class} bold\" d=\"M1 4L21 4\"/></svg>{}</span>",
-            escape(line.name)
-        );
+        let _ = write!(page, "<span class=\"key{weight}\">{}{}</span>", plot::key(line), escape(line.name));
     }
     let _ = write!(page, "</figcaption>");
 }

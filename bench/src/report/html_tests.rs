@@ -5,7 +5,7 @@ use crate::report::document::tests::example;
 
 #[test]
 fn the_page_needs_nothing_but_itself() {
-    let page = page(&example());
+    let page = page(&example()).replace("xmlns=\"http://www.w3.org/2000/svg\"", "");
     for outside in ["http:", "https:", "<script", "<link", "url(", "@import", "src="] {
         assert!(!page.contains(outside), "{outside}");
     }

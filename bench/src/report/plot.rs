@@ -1,18 +1,34 @@
-//! Inline SVG plots: latency by percentile, throughput over time, and growth. Colours come only from the
-//! page's stylesheet, so that both light and dark themes work.
+//! SVG plots: latency by percentile, throughput over time, and growth. They have no background, and their
+//! colours suit both the light and the dark theme.
 
 use super::units;
 use crate::measure::Point;
-use std::fmt::Write;
+use plotters::coord::Shift;
+use plotters::coord::ranged1d::ValueFormatter;
+use plotters::coord::types::RangedCoordf64;
+use plotters::element::DashedPathElement;
+use plotters::prelude::*;
 
-/// Number of line colours. Further lines reuse them, dashed.
-pub(crate) const COLOURS: usize = 8;
-pub(super) const WIDTH: f64 = 960.0;
-pub(super) const HEIGHT: f64 = 400.0;
-pub(super) const LEFT: f64 = 68.0;
-const RIGHT: f64 = 16.0;
-const TOP: f64 = 14.0;
-const BOTTOM: f64 = 44.0;
+/// The line colours, each with a contrast of 3:1 on both themes. Further lines reuse them, dashed.
+const COLOURS: [RGBColor; 8] = [
+    RGBColor(0x3b, 0x7d, 0xea),
+    RGBColor(0xd9, 0x73, 0x0d),
+    RGBColor(0x12, 0x99, 0x6b),
+    RGBColor(0x9d, 0x5c, 0xe0),
+    RGBColor(0xde, 0x4a, 0x5c),
+    RGBColor(0x12, 0x98, 0xb2),
+    RGBColor(0x7d, 0x88, 0x96),
+    RGBColor(0xd4, 0x4b, 0xa3),
+];
+/// The colour of labels, which the page's stylesheet overrides for its theme.
+const LABEL: RGBColor = RGBColor(0x5d, 0x6b, 0x7a);
+const GRID: RGBAColor = RGBAColor(0x80, 0x8c, 0x9a, 0.25);
+const WIDTH: u32 = 960;
+pub(super) const HEIGHT: u32 = 400;
+/// The width of the vertical axis' labels.
+pub(super) const LEFT: i32 = 68;
+/// The smallest value on a logarithmic axis.
+const LOG_MIN: f64 = 0.01;
 /// The labels of the percentile axis.
 const PERCENTILES: [(f64, &str); 8] = [
     (0.0, "0 %"),
@@ -38,56 +54,132 @@ pub struct Line<'a, P> {
     pub points: &'a [P],
 }
 
-/// Maps a range of values linearly to one axis. For a logarithmic axis, the values are logarithms.
-#[derive(Clone, Copy, Debug, PartialEq)]
-struct Scale {
-    low: f64,
-    high: f64,
-    from: f64,
-    to: f64,
-}
-
-impl Scale {
-    fn x(low: f64, high: f64) -> Scale {
-        Scale { low, high, from: LEFT, to: WIDTH - RIGHT }
+impl<P> Line<'_, P> {
+    fn rgb(&self) -> RGBColor {
+        COLOURS[self.colour % COLOURS.len()]
     }
 
-    fn y(low: f64, high: f64) -> Scale {
-        Scale { low, high, from: HEIGHT - BOTTOM, to: TOP }
+    fn is_dashed(&self) -> bool {
+        self.colour >= COLOURS.len()
     }
 
-    fn at(self, value: f64) -> f64 {
-        let span = (self.high - self.low).max(1e-12);
-        self.from + (value - self.low) / span * (self.to - self.from)
+    /// Draws the line's sample for a legend, 22 pixels wide.
+    pub(super) fn draw_key(&self, area: &Area<'_>, (x, y): (i32, i32)) -> Drawn {
+        let dash = if self.is_dashed() { 6 } else { 22 };
+        area.draw(&DashedPathElement::new([(x, y), (x + 22, y)], dash, 2, self.rgb().stroke_width(3)))
     }
 }
 
-/// A quantile's position on the percentile axis: one unit per nine.
+pub(super) type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
+pub(super) type Drawn = Result<(), DrawingAreaErrorKind<std::io::Error>>;
+
+/// The text of an SVG image.
+fn render(size: (u32, u32), draw: impl FnOnce(&Area<'_>) -> Drawn) -> String {
+    let mut svg = String::new();
+    let area = SVGBackend::with_string(&mut svg, size).into_drawing_area();
+    draw(&area).and_then(|()| area.present()).expect("drawing into a string cannot fail");
+    drop(area);
+    svg
+}
+
+/// An image of the plots' width.
+pub(super) fn image(height: u32, draw: impl FnOnce(&Area<'_>) -> Drawn) -> String {
+    render((WIDTH, height), draw)
+}
+
+/// A line's sample for the legend of a page.
+pub(super) fn key<P>(line: &Line<'_, P>) -> String {
+    render((22, 8), |area| line.draw_key(area, (0, 4)))
+}
+
+/// A plot as an element of a page.
+fn inline(label: &str, draw: impl FnOnce(&Area<'_>) -> Drawn) -> String {
+    format!("<div class=\"plot\" role=\"img\" aria-label=\"{label}\">{}</div>", image(HEIGHT, draw))
+}
+
+pub(super) fn label_style() -> TextStyle<'static> {
+    ("sans-serif", 15).into_font().color(&LABEL)
+}
+
+/// Draws the axes, each with the function that formats its labels, and the lines. `place` gives a line's
+/// coordinates.
+fn chart<X, Y, P>(
+    area: &Area<'_>,
+    (x, x_label): (X, &dyn Fn(&f64) -> String),
+    (y, y_label): (Y, &dyn Fn(&f64) -> String),
+    lines: &[Line<'_, P>],
+    place: impl Fn(&[P]) -> Vec<(f64, f64)>,
+) -> Drawn
+where
+    X: Ranged<ValueType = f64> + ValueFormatter<f64>,
+    Y: Ranged<ValueType = f64> + ValueFormatter<f64>,
+{
+    let mut chart = ChartBuilder::on(area)
+        .margin(14)
+        .margin_left(0)
+        .margin_right(36)
+        .x_label_area_size(30)
+        .y_label_area_size(LEFT)
+        .build_cartesian_2d(x, y)?;
+    chart
+        .configure_mesh()
+        .max_light_lines(0)
+        .bold_line_style(GRID)
+        .axis_style(GRID)
+        .label_style(label_style())
+        .x_label_formatter(x_label)
+        .y_label_formatter(y_label)
+        .draw()?;
+    for line in lines {
+        let (points, style) = (place(line.points), line.rgb().stroke_width(if line.bold { 3 } else { 2 }));
+        if line.is_dashed() {
+            chart.draw_series(DashedLineSeries::new(points, 6, 4, style))?;
+        } else {
+            chart.draw_series(LineSeries::new(points, style))?;
+        }
+    }
+    Ok(())
+}
+
+/// A logarithmic axis around the values.
+fn log_axis(values: impl Iterator<Item = f64>) -> impl Ranged<ValueType = f64> + ValueFormatter<f64> {
+    let (low, high) = values.fold((f64::MAX, LOG_MIN), |(low, high), one| (low.min(one), high.max(one)));
+    let low = low.max(LOG_MIN);
+    (low * 0.85..high * 1.15).log_scale().with_key_points(log_ticks(low, high))
+}
+
+/// A quantile's position on the logarithmic percentile axis: each further nine multiplies it by ten.
 fn tail(quantile: f64) -> f64 {
-    -(1.0 - quantile).max(1e-12).log10()
+    1.0 / (1.0 - quantile).max(1e-12)
+}
+
+pub(super) fn has_latencies(lines: &[Line<'_, Point>]) -> bool {
+    lines.iter().flat_map(|line| line.points).any(|point| point.us > 0.0)
 }
 
 /// Plots latency by percentile, with both axes logarithmic. Returns an empty string without points.
 pub fn percentiles(lines: &[Line<'_, Point>]) -> String {
-    let points = || lines.iter().flat_map(|line| line.points);
-    let (low, high) = points().fold((f64::MAX, 0f64), |(low, high), p| (low.min(p.us), high.max(p.us)));
-    if high <= 0.0 {
+    if !has_latencies(lines) {
         return String::new();
     }
-    let end = points().map(|point| tail(point.quantile)).fold(1.0, f64::max);
-    let (x, y) = (Scale::x(0.0, end), Scale::y((low.max(0.01) * 0.85).log10(), (high * 1.15).log10()));
-    let mut svg = open("Latency by percentile");
-    for us in log_ticks(low, high) {
-        rule(&mut svg, y.at(us.log10()), &units::latency(us), us.log10().fract() == 0.0);
-    }
-    for (quantile, name) in PERCENTILES.into_iter().filter(|(quantile, _)| tail(*quantile) <= end) {
-        post(&mut svg, x.at(tail(quantile)), name);
-    }
-    for line in lines {
-        let place = |p: &Point| (x.at(tail(p.quantile)), y.at(p.us.max(0.01).log10()));
-        path(&mut svg, line, line.points.iter().map(place));
-    }
-    svg + "</svg>"
+    inline("Latency by percentile", |area| draw_percentiles(area, lines))
+}
+
+pub(super) fn draw_percentiles(area: &Area<'_>, lines: &[Line<'_, Point>]) -> Drawn {
+    let points = || lines.iter().flat_map(|line| line.points);
+    let end = points().map(|point| tail(point.quantile)).fold(tail(0.9), f64::max);
+    let ticks = PERCENTILES.iter().map(|(quantile, _)| tail(*quantile)).filter(|tick| *tick <= end);
+    let name = |tick: &f64| {
+        let percentile = PERCENTILES.iter().find(|(quantile, _)| tail(*quantile) == *tick);
+        percentile.map_or("", |(_, name)| name).to_owned()
+    };
+    chart(
+        area,
+        ((1.0..end).log_scale().with_key_points(ticks.collect()), &name),
+        (log_axis(points().map(|point| point.us)), &|us| units::latency(*us)),
+        lines,
+        |points| points.iter().map(|point| (tail(point.quantile), point.us.max(LOG_MIN))).collect(),
+    )
 }
 
 /// Plots records per second over time, with the axis starting at zero. Returns an empty string without
@@ -97,110 +189,55 @@ pub fn timeline(lines: &[Line<'_, f64>]) -> String {
     if high <= 0.0 {
         return String::new();
     }
-    let step = linear_step(high);
-    let y = Scale::y(0.0, high * 1.08);
-    let mut svg = open("Throughput over time");
-    for n in 0..=(high * 1.08 / step) as usize {
-        let value = n as f64 * step;
-        rule(&mut svg, y.at(value), &if n == 0 { "0".to_owned() } else { units::rate(value) }, n == 0);
-    }
-    let x = Scale::x(0.0, 1.0);
-    for (at, name) in [(0.0, "start"), (0.25, "¼"), (0.5, "½"), (0.75, "¾"), (1.0, "end")] {
-        post(&mut svg, x.at(at), name);
-    }
-    for line in lines {
-        let slice = 1.0 / line.points.len().max(1) as f64;
-        let place = |(n, per_s): (usize, &f64)| (x.at((n as f64 + 0.5) * slice), y.at(*per_s));
-        path(&mut svg, line, line.points.iter().enumerate().map(place));
-    }
-    svg + "</svg>"
+    let place = |rates: &[f64]| {
+        let slice = 100.0 / rates.len() as f64;
+        rates.iter().enumerate().map(|(n, rate)| ((n as f64 + 0.5) * slice, *rate)).collect()
+    };
+    inline("Throughput over time", |area| {
+        chart(
+            area,
+            (RangedCoordf64::from(0.0..100.0), &|percent| format!("{percent:.0} %")),
+            (RangedCoordf64::from(0.0..high * 1.08), &|rate| units::rate(*rate)),
+            lines,
+            place,
+        )
+    })
 }
 
 /// Plots ratios by size, with both axes logarithmic. `name` formats a size. All lines must have the same
 /// ascending sizes.
 pub fn growth(lines: &[Line<'_, (f64, f64)>], name: impl Fn(f64) -> String) -> String {
     let sizes: Vec<f64> = lines.iter().take(1).flat_map(|line| line.points).map(|(size, _)| *size).collect();
-    let (Some(first), Some(last)) = (sizes.first(), sizes.last()) else { return String::new() };
-    let multiples = lines.iter().flat_map(|line| line.points).map(|(_, multiple)| multiple.max(0.01));
-    let (low, high) = multiples.fold((1f64, 1f64), |(low, high), one| (low.min(one), high.max(one)));
-    let (x, y) =
-        (Scale::x(first.log10(), last.log10()), Scale::y((low * 0.85).log10(), (high * 1.15).log10()));
-    let mut svg = open("Time and memory by size");
-    for multiple in log_ticks(low, high) {
-        rule(&mut svg, y.at(multiple.log10()), &format!("{multiple} ×"), multiple.log10().fract() == 0.0);
-    }
-    sizes.iter().for_each(|size| post(&mut svg, x.at(size.log10()), &name(*size)));
-    for line in lines {
-        let place = |(size, multiple): &(f64, f64)| (x.at(size.log10()), y.at(multiple.max(0.01).log10()));
-        path(&mut svg, line, line.points.iter().map(place));
-    }
-    svg + "</svg>"
+    let (Some(&first), Some(&last)) = (sizes.first(), sizes.last()) else { return String::new() };
+    let multiples = lines.iter().flat_map(|line| line.points).map(|(_, multiple)| *multiple);
+    inline("Time and memory by size", |area| {
+        chart(
+            area,
+            ((first..last).log_scale().with_key_points(sizes), &|size| name(*size)),
+            (log_axis(multiples.chain([1.0])), &|multiple| format!("{multiple} ×")),
+            lines,
+            |points| points.iter().map(|(size, multiple)| (*size, multiple.max(LOG_MIN))).collect(),
+        )
+    })
 }
 
-/// The CSS class of line number `at`: its colour, and dashes once the colours repeat.
-pub(crate) fn class(at: usize) -> String {
-    let dashed = if at >= COLOURS { " dashed" } else { "" };
-    format!("s{}{dashed}", at % COLOURS)
-}
-
-/// Latencies of 1, 2 and 5 times a power of ten within a range, thinned out when it is wide.
+/// The values of 1, 2 and 5 times a power of ten within a range, thinned out when it is wide. The library labels
+/// only powers of ten, of which a range of latencies may have none.
 fn log_ticks(low: f64, high: f64) -> Vec<f64> {
-    let (first, last) = (low.max(0.01).log10().floor() as i32, high.log10().ceil() as i32);
+    let (first, last) = (low.log10().floor() as i32, high.log10().ceil() as i32);
     let steps: &[f64] = if last - first > 4 { &[1.0] } else { &[1.0, 2.0, 5.0] };
     let ticks = (first..=last).flat_map(|power| steps.iter().map(move |step| step * 10f64.powi(power)));
-    ticks.filter(|us| (low * 0.85..=high * 1.15).contains(us)).collect()
-}
-
-/// A round step that gives four to ten grid lines.
-fn linear_step(high: f64) -> f64 {
-    let power = 10f64.powf((high / 5.0).log10().floor());
-    let steps = [1.0, 2.0, 5.0, 10.0].map(|step| step * power);
-    steps.into_iter().find(|step| high / step <= 6.0).unwrap_or(power * 10.0)
-}
-
-fn open(label: &str) -> String {
-    format!("<svg class=\"plot\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{label}\">")
-}
-
-/// Draws a horizontal grid line with its label.
-fn rule(svg: &mut String, y: f64, name: &str, strong: bool) {
-    let class = if strong { "grid strong" } else { "grid" };
-    let end = WIDTH - RIGHT;
-    let _ = write!(svg, "<line class=\"{class}\" x1=\"{LEFT}\" x2=\"{end}\" y1=\"{y:.1}\" y2=\"{y:.1}\"/>");
-    let _ = write!(
-        svg,
-        "<text class=\"tick\" x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{name}</text>",
-        LEFT - 8.0,
-        y + 4.0
-    );
-}
-
-/// Draws a vertical grid line with its label.
-fn post(svg: &mut String, x: f64, name: &str) {
-    let top = TOP;
-    let bottom = HEIGHT - BOTTOM;
-    let _ = write!(svg, "<line class=\"grid\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{top}\" y2=\"{bottom}\"/>");
-    let anchor = if x > WIDTH - RIGHT - 12.0 { "end" } else { "middle" };
-    let y = HEIGHT - BOTTOM + 20.0;
-    let _ = write!(svg, "<text class=\"tick\" x=\"{x:.1}\" y=\"{y}\" text-anchor=\"{anchor}\">{name}</text>");
-}
-
-fn path<P>(svg: &mut String, line: &Line<'_, P>, points: impl Iterator<Item = (f64, f64)>) {
-    let weight = if line.bold { " bold" } else { "" };
-    let _ = write!(svg, "<path class=\"line {}{weight}\" d=\"", class(line.colour));
-    for (n, (x, y)) in points.enumerate() {
-        let _ = write!(svg, "{}{x:.1} {y:.1}", if n == 0 { 'M' } else { 'L' });
-    }
-    let _ = write!(svg, "\"><title>{}</title></path>", super::html::escape(line.name));
+    ticks.filter(|tick| (low * 0.85..=high * 1.15).contains(tick)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn each_nine_has_the_same_width() {
-        assert!((tail(0.9) - 1.0).abs() < 1e-9 && (tail(0.999) - 3.0).abs() < 1e-9);
+        assert!((tail(0.9) - 10.0).abs() < 1e-6 && (tail(0.999) - 1000.0).abs() < 1e-6);
         assert!(tail(1.0).is_finite());
     }
 
@@ -208,24 +245,22 @@ mod tests {
     fn ticks_are_round_and_inside() {
         assert_eq!(log_ticks(40.0, 300.0), [50.0, 100.0, 200.0]);
         assert!(log_ticks(1.0, 1e6).len() <= 8, "a wide range is thinned out");
-        for high in [1.0, 7.0, 9_999.0, 1_520_000.0] {
-            let rules = high / linear_step(high);
-            assert!((2.0..=10.0).contains(&rules), "{high}: {rules}");
-        }
     }
 
     #[test]
-    fn every_point_lies_inside_the_plot() {
-        let points: Vec<Point> =
-            [(0.0, 0.5), (0.5, 90.0), (0.9999, 1e6)].map(|(quantile, us)| Point { quantile, us }).to_vec();
-        let svg = percentiles(&[Line { name: "a<b", bold: true, colour: 0, points: &points }]);
-        let d = svg.split("d=\"").nth(1).unwrap().split('"').next().unwrap();
-        for pair in d.split(['M', 'L']).skip(1) {
-            let (x, y) = pair.split_once(' ').unwrap();
-            assert!((LEFT..=WIDTH - RIGHT).contains(&x.parse::<f64>().unwrap()), "{pair}");
-            assert!((TOP..=HEIGHT - BOTTOM).contains(&y.parse::<f64>().unwrap()), "{pair}");
+    fn latencies_are_labelled_and_fill_the_plot_from_left_to_right() {
+        let points = [(0.0, 0.5), (0.5, 90.0), (0.9999, 1e6)].map(|(quantile, us)| Point { quantile, us });
+        let svg = percentiles(&[Line { name: "a", bold: true, colour: 0, points: &points }]);
+        let line = svg.lines().find(|element| element.contains("stroke-width=\"3\"")).unwrap();
+        let pairs = line.split('"').nth_back(1).unwrap().split_whitespace();
+        let pixels: Vec<(i32, i32)> = pairs
+            .map(|pair| pair.split_once(',').unwrap())
+            .map(|(x, y)| (x.parse().unwrap(), y.parse().unwrap()))
+            .collect();
+        assert_matches!(pixels[..], [(LEFT, 340..360), (100..170, 200..260), (900..940, 10..30)]);
+        for label in ["50 %", "99.99 %", &units::latency(1000.0)] {
+            assert!(svg.lines().any(|text| text == label), "{label} is not in {svg}");
         }
-        assert!(svg.contains("a&lt;b"), "names are escaped");
     }
 
     #[test]
