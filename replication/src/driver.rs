@@ -163,12 +163,16 @@ impl Driver {
         if let Err(why) = restored.check() {
             panic!("replica {}: {why}", config.id);
         }
+
         let applied = restored.applied;
         let ballot = (restored.hard_state.term, restored.hard_state.vote);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut raw = RawNode::new(&config.raft(applied), LogView::new(restored), &logger)
             .expect("the settings are valid, and the in-memory log view cannot fail at startup");
+
+        // Only a leader needs the buffers that track its messages, and a node has thousands of replicas.
         raw.raft.maybe_free_inflight_buffers();
+
         Driver {
             hints: Hints::new(config.id),
             config,

@@ -62,6 +62,8 @@ impl Future for Acquire {
         assert!(!self.done, "a completed future is not polled again");
         let semaphore = self.semaphore.clone();
         let mut state = semaphore.state.borrow_mut();
+
+        // A new request never overtakes a queued one, even if the free permits would suffice for it.
         let first = match self.ticket {
             Some(ticket) => state.waiting.front().is_some_and(|front| front.ticket == ticket),
             None => state.waiting.is_empty(),
@@ -70,12 +72,14 @@ impl Future for Acquire {
             state.free -= self.permits;
             if self.ticket.take().is_some() {
                 state.waiting.pop_front();
+                // A release wakes only the first waiter, and the permits may suffice for the next one too.
                 state.wake_first();
             }
             self.done = true;
             drop(state);
             return Poll::Ready(Permit { semaphore, permits: self.permits });
         }
+
         let waker = cx.waker().clone();
         match self.ticket {
             Some(ticket) => {

@@ -178,6 +178,9 @@ impl<B: IoBackend> Repairer<'_, B> {
         if findings.corruptions.is_empty() || is_too_much || !self.segments.may_write() {
             return Ok(());
         }
+
+        // The index determines where intact records resume. So the lost ranges come from a scan with the new
+        // one.
         if findings.in_index() || is_active {
             self.rebuild_index(backend, budget, base_offset).await?;
             repaired.indexes.extend(findings.in_index().then_some(index_path));
@@ -187,6 +190,7 @@ impl<B: IoBackend> Repairer<'_, B> {
                 .expect("no segment is trimmed while the write lock is held");
             findings = self.scan_segment(backend, budget, view).await.0;
         }
+
         for (from, to) in findings.lost {
             self.segments.inner_mut().accept_loss(from, to);
             repaired.lost.push((Offset(from), Offset(to)));
@@ -207,6 +211,8 @@ impl<B: IoBackend> Repairer<'_, B> {
         if !find().is_sealed() {
             self.segments.writer().seal_active(backend).await?;
         }
+
+        // The seal has written more of the index, so only a scan after it shows what is corrupt.
         let view = find();
         let (findings, rebuild) = self.scan_segment(backend, budget, view.clone()).await;
         let SegmentView::Sealed(segment) = view else { unreachable!("it was sealed") };

@@ -51,8 +51,12 @@ impl<B: IoBackend> Compaction<'_, B> {
         if self.segments.replacement_output().is_some() {
             return Err(Error::new(Code::NotReady, "another segment replacement is running; retry"));
         }
+
+        // An aborted replacement's files may still wait for their deletion, so its generation is never used
+        // again.
         let generation = self.highest_generation(backend).await? + 1;
         self.segments.inner_mut().compaction_mut().generation_max = Some(generation);
+
         let SegmentsSpec { dir, label, seed, open_files } = &self.segments.spec;
         let mut output = Segments::empty(SegmentsSpec {
             dir: dir.clone(),
@@ -62,6 +66,7 @@ impl<B: IoBackend> Compaction<'_, B> {
         });
         output.staging = Staging::new(generation).into();
         output.inner_mut().writer = WriterState::new(self.segments.inner().writer.is_dir_made());
+
         let output = Rc::new(output);
         *self.segments.staging().replacement.borrow_mut() = Some(output.clone());
         Ok(output)

@@ -85,6 +85,8 @@ impl<B: IoBackend> Compaction<'_, B> {
         {
             return Err(refused(format_args!("segment {} was deleted or replaced", segment.base_offset)));
         }
+
+        // The rule is checked before the first change, so that a refusal has no effect.
         let inner = &mut *self.segments.inner_mut();
         let at = inner.overlapping(segment.base_offset.0, segment.end_offset.0);
         let marks = inner.cleaned_marks(at.clone(), cleaning, log_start.0)?;
@@ -180,11 +182,13 @@ impl Inner {
         output: &[SealedSegment],
         log_start: u64,
     ) -> Result<()> {
+        // A segment counts as cleaned up to its base offset, which is all that an unsealed one has.
         let is_stale = |segment: &&SealedSegment| {
             segment.end_offset > log_start && marks.cleaned.max(segment.base_offset) < marks.horizon
         };
         let stale = output.iter().find(is_stale).map(|segment| segment.base_offset);
         let unsealed = self.unsealed_from().filter(|base_offset| *base_offset < marks.horizon);
+
         match stale.or(unsealed).or_else(|| self.less_cleaned(marks.horizon, at, log_start)) {
             None => Ok(()),
             Some(base_offset) => Err(refused(format_args!(

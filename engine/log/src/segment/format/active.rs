@@ -131,13 +131,18 @@ impl ActiveSegment {
             index: batch.index,
             term: batch.term,
         };
+
+        // A large batch spans chunks in which none starts. Their entries describe it, so that a lookup finds
+        // its start.
         let ahead = (self.bytes / CHUNK - self.flushed_bytes / CHUNK) as usize;
         while self.metas.len() <= ahead {
             self.metas.push(ChunkMeta::covered_by(self.last));
         }
+
         let abort_span = AbortSpan::of(&batch.bytes);
         self.metas[ahead].add(place, batch.max_timestamp, abort_span);
         self.abort_span = self.abort_span.max(abort_span);
+
         self.last = place;
         self.batches += 1;
         self.max_timestamp = self.max_timestamp.max(batch.max_timestamp);

@@ -80,6 +80,9 @@ pub(crate) fn check_header(block: &[u8], seed: SegmentSeed, base_offset: u64) ->
     if header.magic != HEADER_MAGIC {
         return Err("the file is not an index".into());
     }
+
+    // These two precede the checksum. A newer or a foreign index fails that too, and would be reported as
+    // corrupt.
     if header.version.get() > VERSION {
         return Err(format!(
             "the index has version {}, but this build reads {VERSION}; run a newer version of Flumen",
@@ -89,6 +92,7 @@ pub(crate) fn check_header(block: &[u8], seed: SegmentSeed, base_offset: u64) ->
     if header.fingerprint.get() != seed.fingerprint() {
         return Err("the index belongs to another directory, partition or segment".into());
     }
+
     let layout = (usize::from(header.entry_bytes.get()), header.chunk_bytes.get() as usize);
     let is_valid = layout == (ENTRY_BYTES, CHUNK_BYTES) && header.base_offset.get() == base_offset;
     if !is_valid || header.crc.get() != meta_crc(seed, header.as_bytes()) || !is_zero(rest) {
@@ -120,6 +124,8 @@ impl IndexBlock {
             let entry = entry.and_then(|bytes| IndexEntry::parse(bytes, seed, first.wrapping_add(i as u32)));
             entries.push(entry.ok_or(at)?);
         }
+
+        // No checksum covers the unused bytes, so they must be zero.
         let end = entries.len() * ENTRY_BYTES;
         match is_zero(bytes.get(end..).ok_or(end)?) {
             true => Ok(IndexBlock { entries }),

@@ -60,22 +60,27 @@ impl SegmentsState {
         let mut out = BytesMut::with_capacity(
             64 + self.sealed.len() * SEALED_BYTES + 2 * INDEX_BLOCK_ENTRIES * ENTRY_BYTES,
         );
+
+        // A feature changes the version or the flags only once it is used, because older builds reject both.
         out.put_u16_le(if self.horizon.is_some() { VERSION } else { 1 });
         let has_lost = !self.lost.ranges().is_empty();
         let has_aborts = self.abort_spans().any(|span| span != AbortSpan::NONE);
         let flags = [(self.active.is_some(), HAS_ACTIVE), (has_lost, HAS_LOST), (has_aborts, HAS_ABORTS)];
         out.put_u16_le(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).sum());
+
         out.put_u64_le(self.trimmed_below);
         out.put_u64_le(self.end_offset);
         out.put_u64_le(self.covered.0);
         out.put_u32_le(self.covered.1);
         self.horizon.iter().for_each(|horizon| out.put_u64_le(*horizon));
+
         out.put_u32_le(self.terms.runs().len() as u32);
         for run in self.terms.runs() {
             out.put_u64_le(run.first_index);
             out.put_u64_le(run.last_index);
             out.put_u32_le(run.term);
         }
+
         out.put_u32_le(self.sealed.len() as u32);
         for segment in &self.sealed {
             put_sealed(&mut out, segment, self.horizon.is_some());
@@ -87,6 +92,9 @@ impl SegmentsState {
             out.put_u64_le(from);
             out.put_u64_le(to);
         }
+
+        // The data that is in no whole block yet is stored inline, since the journal frames with it are
+        // freed.
         if let Some(active) = &self.active {
             put_active(&mut out, active);
         }
@@ -96,6 +104,7 @@ impl SegmentsState {
             out.put_u32_le(batch.term);
             put_bytes(&mut out, &batch.bytes);
         }
+
         if has_aborts {
             self.abort_spans().for_each(|span| out.put_u32_le(span.0));
         }
@@ -114,11 +123,13 @@ impl SegmentsState {
         let mut reader = Reader::new(bytes, "the segment state");
         let version = reader.u16()?;
         check_version(version)?;
+
         let flags = reader.u16()?;
         let trimmed_below = reader.u64()?;
         let end_offset = reader.u64()?;
         let covered = (reader.u64()?, reader.u32()?);
         let horizon = (version > 1).then(|| reader.u64()).transpose()?;
+
         let terms = list(&mut reader, TERM_BYTES, term_run)?;
         let mut sealed = list(&mut reader, SEALED_BYTES, |reader| sealed(reader, version > 1))?;
         let has_lost = flags & HAS_LOST != 0;
@@ -129,6 +140,8 @@ impl SegmentsState {
             read_abort_spans(&mut reader, &mut sealed, active.as_mut())?;
         }
         reader.end()?;
+
+        // The rest of the log relies on the order of the segments, so an inconsistent state is rejected here.
         let terms = Terms::from_runs(terms);
         let invalid = || Error::new(Code::Corrupt, "the segment state is inconsistent");
         let lost = LostRanges::from_ranges(lost).filter(|lost| lost.ranges().is_empty() != has_lost);
@@ -196,12 +209,16 @@ fn put_active(out: &mut BytesMut, active: &ActiveSegment) {
     out.put_u32_le(active.entries_crc);
     out.put_u32_le(active.chunk_crc);
     put_place(out, &active.last);
+
+    // Only one chunk is stored, which suffices for the state that a completed flush step leaves.
+    debug_assert_eq!(active.metas.len(), 1, "no placed batch waits for its blocks");
     let open = &active.metas[0];
     put_place(out, &open.first);
     out.put_u32_le(open.last_offset);
     out.put_u64_le(open.last_index);
     out.put_u32_le(open.batches);
     out.put_i64_le(open.max_timestamp);
+
     out.put_u32_le(active.entries.len() as u32);
     for entry in &active.entries {
         out.put_slice(entry.as_bytes());

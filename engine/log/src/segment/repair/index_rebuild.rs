@@ -91,6 +91,8 @@ impl IndexRebuild {
     fn index(&self, partition_seed: u32, segment: &SealedSegment) -> Vec<u8> {
         let seed = SegmentSeed::of(partition_seed, segment.id());
         let mut entries = Vec::with_capacity(self.entries.len());
+
+        // A chunk without a proven batch repeats the previous position, so that the entries stay sorted.
         let mut before = BatchPosition::default();
         for chunk in 0..segment.chunks() {
             let kept = self.entry(chunk).copied();
@@ -104,6 +106,7 @@ impl IndexRebuild {
             };
             entries.push(entry);
         }
+
         let mut out = index_file::header(seed, segment.base_offset);
         entries.iter().for_each(|entry| out.extend_from_slice(entry.as_bytes()));
         out.resize(out.len().next_multiple_of(BLOCK_BYTES), 0);
@@ -153,8 +156,12 @@ impl<B: IoBackend> Repairer<'_, B> {
         let failed =
             |error: io::Error| ReadFault::new(&new, 0, format_args!("failed to write the index: {error}"));
         let files = &self.segments.spec.open_files;
+
+        // The whole directory may be missing.
         let made = self.segments.writer().remake_dir(backend).await;
         made.map_err(|error| ReadFault::new(&new, 0, format_args!("{}", error.message)))?;
+
+        // The file is complete and durable before the rename, so a crash leaves the old index or the new one.
         let file =
             files.with_descriptor(backend, || backend.open(&new, Access::WRITE)).await.map_err(failed)?;
         let mut buf = backend.buf_unzeroed(index.len());
@@ -162,6 +169,8 @@ impl<B: IoBackend> Repairer<'_, B> {
         file.write_at(buf, 0, Durability::Volatile).await.0.map_err(failed)?;
         files.with_descriptor(backend, || file.truncate(index.len() as u64)).await.map_err(failed)?;
         file.sync_data().await.map_err(failed)?;
+
+        // The open file and the cached blocks belong to the old index, which also needs no fsync any more.
         let path = self.segments.path_of(id, FileKind::Index);
         files.with_descriptor(backend, || backend.rename(&new, &path)).await.map_err(failed)?;
         files.forget(self.segments.owner, id);

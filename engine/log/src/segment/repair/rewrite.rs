@@ -61,10 +61,13 @@ impl<B: IoBackend> Repairer<'_, B> {
                 .first_key_value()
                 .map(|(base_offset, known)| (*base_offset, *known));
             let Some((base_offset, known)) = first else { return Ok(None) };
+
+            // A known range is a rewrite in progress, which continues without another scan.
             let found = match known {
                 None => self.first_corrupt_range(backend, budget, base_offset, log_start).await?,
                 known => known,
             };
+
             let rewrites = &mut self.segments.inner_mut().repair.rewrites;
             if let Some(RewriteRange { next_offset, end_offset, .. }) = found {
                 rewrites.insert(base_offset, found);
@@ -92,6 +95,7 @@ impl<B: IoBackend> Repairer<'_, B> {
         else {
             return Ok(None);
         };
+
         let (findings, rebuild) = self.scan_segment(backend, budget, SegmentView::Sealed(segment)).await;
         let Some(&(from, to)) = findings.lost.iter().find(|(_, to)| *to > log_start.0) else {
             if findings.lost.is_empty() && findings.in_index() {
@@ -99,6 +103,8 @@ impl<B: IoBackend> Repairer<'_, B> {
             }
             return Ok(None);
         };
+
+        // The copies are written by position, which only an intact index entry gives for an offset.
         let known = rebuild.entries.iter().flatten();
         let mut known = known.map(|entry| (base_offset + u64::from(entry.first_offset()), entry.position()));
         let (next_offset, position) =

@@ -70,6 +70,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
     /// Runs the scan, and returns the information needed to rebuild the index.
     pub(in crate::segment) async fn run(mut self) -> IndexRebuild {
         self.rebuild.entries = self.entries().await;
+
         let backend = self.backend;
         let segments = self.segments;
         match segments
@@ -83,11 +84,13 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
                 self.report_corruption(fault);
                 self.end_corrupt_range(self.view.end_offset());
             }
+            // A segment of less than a block has no file yet.
             Err(_) => {
                 let tail = self.view.tail();
                 self.feed(&mut Some(BatchSplitter::new(0)), 0, tail);
             }
         }
+
         self.footer().await;
         self.rebuild
     }
@@ -99,14 +102,18 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
                 Ok(bytes) => self.feed(&mut splitter, u64::from(chunk) * CHUNK, bytes),
                 Err(fault) => {
                     self.report_corruption(fault);
+                    // The batch boundaries are lost with the chunk, until the index gives the next one.
                     splitter = None;
                 }
             }
         }
+
         let tail = self.view.tail();
         if !tail.is_empty() {
             self.feed(&mut splitter, self.view.disk_bytes(), tail);
         }
+
+        // Intact batches do not prove that none is missing at the end.
         let end_offset = self.view.end_offset();
         if let Some(position) = splitter.as_ref().and_then(BatchSplitter::cut_off_at) {
             self.report_corruption(self.fault(position, "the segment ends within a batch"));
@@ -194,6 +201,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         if self.view.index_blocks() == 0 {
             return None;
         }
+
         let base_offset = self.view.base_offset();
         let path = self.segments.path_of(self.view.id(), FileKind::Index);
         let file = match self.open(&path).await {
@@ -203,6 +211,8 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
                 return None;
             }
         };
+
+        // The file is returned even with a bad header, because each entry has its own checksum.
         let header = self.index_bytes(&file, 0).await;
         let checked = header.and_then(|header| {
             check_header(&header, seed, base_offset).map_err(|what| ReadFault::new(&path, 0, what))
@@ -239,6 +249,8 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
                 return None;
             }
         };
+
+        // The block is returned even with a bad entry, so that the rebuild keeps the others.
         let first = block * INDEX_BLOCK_ENTRIES as u32;
         let used = self.view.entries_in_block(block);
         let mut entries = bytes.as_chunks::<ENTRY_BYTES>().0.iter().take(used).zip(first..);
@@ -259,6 +271,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         let read = || read_retry::read_at(file, start, len);
         let read = self.segments.spec.open_files.with_descriptor(self.backend, read).await;
         drop(permit);
+
         let path = || self.segments.path_of(self.view.id(), FileKind::Log);
         let mut bytes = read.map_err(|error| ReadFault::read(&path(), start, &error))?;
         let pause = self.visitor.read(bytes.len());
@@ -268,6 +281,8 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         if bytes.len() < len {
             return Err(self.fault(start + bytes.len() as u64, "the file is truncated"));
         }
+
+        // Without an entry, the chunk's batches must prove it. Its checksum is kept for the rebuilt entry.
         let seed = SegmentSeed::of(self.segments.spec.seed, self.view.id());
         let crc = crc32c_append(seed.chunk(chunk), &bytes);
         match self.rebuild.entry(chunk) {
@@ -277,6 +292,8 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
             Some(_) => {}
             None => self.rebuild.note_chunk(chunk, crc),
         }
+
+        // The checksum covers the padding, but the splitter must not see it.
         bytes.truncate((self.view.disk_bytes() - start).min(CHUNK) as usize);
         Ok(bytes)
     }
@@ -292,6 +309,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
             piece = piece.split_off((position - start) as usize);
             *splitter = Some(BatchSplitter::new(position));
         }
+
         let Some(cut) = splitter else { return };
         let mut wrong: Option<Malformed> = None;
         let mut gaps = Vec::new();
@@ -299,6 +317,8 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         let batches = &mut self.batches;
         let rebuild = &mut self.rebuild;
         let end_offset = self.view.end_offset();
+
+        // A batch's checksum does not cover its base offset, so that is compared with its neighbors'.
         let fed = cut.feed(piece, &mut |batch: &BatchView<'_>, position| {
             let base_offset = batch.base_offset().0;
             let what = match batch.check_crc() {
@@ -322,6 +342,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
             wrong = Some(Malformed { position, what });
             Verdict::Stop
         });
+
         gaps.into_iter().for_each(|(from, to)| self.visitor.gap(from, to));
         if let Some(malformed) = wrong.or(fed.err()) {
             self.report_corruption(self.fault(malformed.position, malformed.what));
@@ -345,6 +366,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         let SegmentView::Sealed(segment) = self.view.clone() else { return };
         let entries = self.rebuild.entries.iter().copied();
         let Some(entries) = entries.collect::<Option<Vec<IndexEntry>>>() else { return };
+
         let entries_crc = entries.iter().fold(0, |crc, entry| crc32c_append(crc, entry.as_bytes()));
         let position = block_position(segment.index_blocks());
         let path = self.segments.path_of(segment.id(), FileKind::Index);
@@ -352,6 +374,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
             Ok(file) => self.index_bytes(&file, position).await,
             Err(fault) => Err(ReadFault { position, ..fault }),
         };
+
         let seed = SegmentSeed::of(self.segments.spec.seed, segment.id());
         let what = match block.map(|block| Footer::parse(&block, seed)) {
             Ok(Some(footer)) if footer.matches(&segment, entries_crc, self.batches) => return,

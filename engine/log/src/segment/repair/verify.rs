@@ -117,6 +117,8 @@ impl<B: IoBackend> Repairer<'_, B> {
             if self.segments.inner().trimmed_below.max(log_start.0) >= view.end_offset() {
                 continue;
             }
+
+            // A scan sees only its own segment, so the gaps between segments are found here.
             let base_offset = view.base_offset();
             if let Some(expected) = next_offset.filter(|&expected| expected < base_offset) {
                 visitor.gap(Offset(expected), Offset(base_offset));

@@ -70,6 +70,7 @@ async fn remove_guarded<B: IoBackend, G>(
         let _held = if matches!(kind, PathKind::File(size) if size > STEP_BYTES_MIN) {
             let file =
                 files.with_descriptor(backend, || backend.open(path, FileKind::WRITE_EXISTING)).await?;
+            // The steps use the open file and not its path, so the guard is needed again only for the unlink.
             drop(held);
             shrink(backend, files, file, pace).await?;
             let Some(held) = guard().await else { return Ok(()) };
@@ -79,6 +80,7 @@ async fn remove_guarded<B: IoBackend, G>(
         };
         files.with_descriptor(backend, || backend.remove_file(path)).await
     };
+
     remove.await.or_else(missing_is_fine).map_err(|error| write_failed(path, "delete", &error))
 }
 
@@ -118,6 +120,8 @@ pub(super) async fn remove_tree<B: IoBackend>(
             }
             continue;
         }
+
+        // A directory goes back on the stack below its entries, so that it is removed after them.
         match files.with_descriptor(backend, || backend.path_kind(&path)).await {
             Ok(PathKind::Directory) => {
                 todo.push((path.clone(), true));

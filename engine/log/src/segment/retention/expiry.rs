@@ -70,12 +70,16 @@ impl<B: IoBackend> Retention<'_, B> {
                     }
                     return (to > Offset(0)).then_some(to);
                 }
+
                 if span.is_sealed {
                     to = span.end;
                 } else if span.is_untimed(&age) {
                     to = to.max(age.untimed_to.min(span.end));
                 }
             }
+
+            // No span has stopped the search, so the active segment and the unflushed batches have expired
+            // too.
             let end = Offset(self.segments.inner().end_offset);
             let all = (end <= limit && self.segments.stored_bytes() > 0).then_some(end);
             all.or((to > Offset(0)).then_some(to))

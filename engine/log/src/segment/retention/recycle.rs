@@ -66,6 +66,7 @@ impl<B: IoBackend> OpenFiles<B> {
             to_delete = left;
             recycled.dir.replace(Some(dir));
         }
+
         recycled.bytes_max.set(bytes_max);
         let is_over = |recycled_file: &mut RecycledFile| {
             bytes_max == 0
@@ -75,6 +76,8 @@ impl<B: IoBackend> OpenFiles<B> {
         to_delete.extend(
             recycled.files.borrow_mut().extract_if(.., is_over).map(|recycled_file| recycled_file.path),
         );
+
+        // A deletion keeps to the device's rate, and must not delay the caller's next check.
         if !to_delete.is_empty() {
             let backend = backend.clone();
             let files = self.clone();
@@ -136,10 +139,14 @@ impl<B: IoBackend> Retention<'_, B> {
     pub(in crate::segment) async fn reuse_recycled_file(self, backend: &B, base_offset: u64) {
         let before = self.segments.inner().sealed.last().map(|last| last.bytes);
         let files = &self.segments.spec.open_files;
+
+        // The rename replaces any file of that name, which must not have blocks that the journal references.
         let is_free = self.segments.inner().bypass.kept_bytes(base_offset).is_none();
         let Some(before) = before.filter(|_| is_free && self.segments.inner().retention.recycles) else {
             return;
         };
+
+        // Also set if no file fits, since trims keep files only while some are wanted.
         files.recycled.wanted_at.set(Some(backend.now()));
         let fits = |recycled_file: &mut RecycledFile| {
             (before / 2..=before + EXCESS_BYTES_MAX.min(before / 4)).contains(&recycled_file.bytes)
@@ -147,6 +154,7 @@ impl<B: IoBackend> Retention<'_, B> {
         let Some(recycled_file) = files.recycled.files.borrow_mut().extract_if(.., fits).next() else {
             return;
         };
+
         match backend.rename(&recycled_file.path, &self.segments.path(base_offset, FileKind::Log)).await {
             Ok(()) => {
                 recycled_file

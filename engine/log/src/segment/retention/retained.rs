@@ -51,6 +51,8 @@ impl<B: IoBackend> Retention<'_, B> {
         if (segment, end_offset) == (previous.segment, previous.end_offset) {
             return Some(previous);
         }
+
+        // The index gives only a chunk's first batch, so the batches from there on are read.
         let mut bytes = self.segments.reader().position_near(backend, &view, end_offset).await.ok()?;
         let mut reader = SegmentReader::new(self.segments, backend, budget, &view, bytes, 1);
         let mut splitter = BatchSplitter::new(bytes);

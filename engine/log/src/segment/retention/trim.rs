@@ -38,6 +38,8 @@ impl<B: IoBackend> Retention<'_, B> {
             }
             to_delete
         };
+
+        // Deletions pause between their steps. They run outside the lock, so that flushes continue meanwhile.
         for Trimmed { base_offset, generation, .. } in to_delete {
             self.delete_files(backend, SegmentId { base_offset, generation }).await?;
             self.segments.spec.open_files.segments_deleted.update(|count| count + 1);
