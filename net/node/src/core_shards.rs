@@ -251,7 +251,7 @@ async fn open_shard<B: IoBackend>(
         frames = scan.frames,
         bytes = scan.bytes,
         torn = scan.torn.is_some(),
-        damage = scan.corruption.len(),
+        corruptions = scan.corruption.len(),
         "shard recovered"
     );
     let observer = context.observer.clone();

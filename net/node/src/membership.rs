@@ -249,7 +249,7 @@ pub(crate) async fn forward_proposals<B: IoBackend>(
             continue;
         };
         if last_logged != error.message {
-            tracing::info!(%error, wish = ?proposal, "failed to commit a metadata change; retrying");
+            tracing::info!(%error, ?proposal, "failed to commit a metadata change; retrying");
             last_logged = error.message;
         }
         // Requeued last, so that a permanently rejected command does not block the others.

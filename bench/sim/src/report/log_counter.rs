@@ -76,7 +76,7 @@ struct LogLine {
 }
 
 /// Fields that distinguish recovery paths with the same message.
-const MARKS: [&str; 3] = ["torn", "damage", "frames"];
+const MARKS: [&str; 3] = ["torn", "corruptions", "frames"];
 
 impl LogLine {
     fn note(&mut self, field: &Field, is_set: bool) {

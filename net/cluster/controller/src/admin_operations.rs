@@ -288,7 +288,7 @@ fn log_operation(view: &MetadataView, operation: &AdminOperation) {
         _ => None,
     };
     let (topic, partition) = name.as_ref().map(|name| (name.topic(), name.partition())).unzip();
-    tracing::info!(order = ?operation, topic, partition, "admin operation requested");
+    tracing::info!(?operation, topic, partition, "admin operation requested");
 }
 
 fn full(node: NodeId, limit: usize) -> Error {

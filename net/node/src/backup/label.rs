@@ -132,7 +132,7 @@ pub(crate) async fn restore<B: IoBackend>(
         Some(moment) => {
             let age_minutes = backend.wall_ms().saturating_sub(moment.0) / 60_000;
             tracing::warn!(
-                moment_ms = moment.0,
+                snapshot_time_ms = moment.0,
                 age_minutes,
                 partitions_missing = missing,
                 "starting from a backup"

@@ -28,7 +28,7 @@ pub(crate) struct ShortageTracker {
 impl ShortageTracker {
     fn note(&self, now: Mono, shortage: Shortage) {
         if self.last.replace(Some(now)).is_none() {
-            tracing::warn!(lack = %shortage,
+            tracing::warn!(%shortage,
                 "failed to open a file for lack of resources; closing cached segment files and retrying");
         }
     }

@@ -304,7 +304,7 @@ impl<B: IoBackend> Writer<'_, B> {
         partition_event!(
             error,
             self.segments.label(),
-            what,
+            cause = what,
             "the active segment is corrupt; new records go to a new segment"
         );
         self.seal(backend, active, done).await?;
@@ -385,7 +385,7 @@ impl<B: IoBackend> Writer<'_, B> {
                 partition_event!(
                     error,
                     self.segments.label(),
-                    what,
+                    cause = what,
                     "a segment index is missing; it will be rebuilt from the batches"
                 )
             }
