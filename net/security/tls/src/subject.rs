@@ -66,10 +66,7 @@ fn text_of(value: &Any<'_>) -> Option<String> {
             String::from_utf8(value.data.to_vec()).ok()
         }
         Tag::T61String => Some(value.data.iter().copied().map(char::from).collect()),
-        Tag::BmpString => {
-            let (units, []) = value.data.as_chunks::<2>() else { return None };
-            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).map(|char| char.ok()).collect()
-        }
+        Tag::BmpString => String::from_utf16be(value.data).ok(),
         _ => None,
     }
 }

@@ -122,9 +122,7 @@ fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
 
 /// Removes quotes, escapes and trailing spaces.
 fn unescape(text: &str) -> Option<String> {
-    let byte_of = |high: &u8, low: &u8| {
-        Some((char::from(*high).to_digit(16)? * 16 + char::from(*low).to_digit(16)?) as u8)
-    };
+    let byte_of = |high: &u8, low: &u8| flumen_model::HEX.decode(&[*high, *low]).ok()?.pop();
     let mut rest = text.as_bytes();
     let mut bytes = Vec::new();
     while !rest.trim_ascii_start().is_empty() {
