@@ -442,3 +442,23 @@ fn a_former_name_is_read_but_never_printed_and_a_file_may_use_only_one_name() {
         }
     }
 }
+
+/// The file is the output of that release's `flumen config`, without its alignment.
+#[test]
+fn a_file_that_release_0_1_4_wrote_loads_with_its_values() {
+    let printed = values(&read(include_str!("written_by_0.1.4.toml")).unwrap());
+    for line in [
+        "io_backend = \"plain\"",
+        "initial_cluster = \"1=127.0.0.1:9301,2=127.0.0.1:9302,3=127.0.0.1:9303\"",
+        "log_level = \"info,flumen_cores=debug\"",
+        "catch_up_bytes_per_second = \"1MiB\"",
+        "journal_bypass_bytes_min = \"2MiB\"",
+        "recycled_segments_bytes_max = \"3MiB\"",
+        "reassignment_bytes_max = \"4MiB\"",
+        "scrub_interval_ms = \"5h\"",
+        "group_initial_rebalance_delay_ms = \"6s\"",
+        "consumer_groups_max = 7",
+    ] {
+        assert!(printed.lines().any(|one| one == line), "{line} is not in:\n{printed}");
+    }
+}
