@@ -53,8 +53,7 @@ fn report(data: &std::path::Path) -> String {
     let args =
         ["report", "--stdio", "--no-children", "--sort", "comm,dso,symbol", "--percent-limit", "0.5", "-i"];
     let output = Command::new("perf").args(args).arg(data).stderr(Stdio::null()).output();
-    let output =
-        output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    let output = output.map(|output| String::from_utf8_lossy_owned(output.stdout)).unwrap_or_default();
     hottest(&output)
 }
 

@@ -180,23 +180,9 @@ impl Document {
     }
 }
 
-/// Formats milliseconds since the Unix epoch as UTC (Howard Hinnant's civil-from-days algorithm).
+/// Formats milliseconds since the Unix epoch as UTC, in whole seconds.
 pub fn utc(unix_ms: i64) -> String {
-    let seconds = unix_ms.div_euclid(1000);
-    let days = seconds.div_euclid(86_400);
-    let second = seconds.rem_euclid(86_400);
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    let hour = second / 3600;
-    let minute = second / 60 % 60;
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{:02}Z", second % 60)
+    jiff::Timestamp::from_second(unix_ms.div_euclid(1000)).unwrap_or_default().to_string()
 }
 
 #[cfg(test)]
