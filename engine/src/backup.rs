@@ -308,9 +308,6 @@ impl<B: IoBackend> BackupShard<B> {
 
     /// Stores the state machine last, because it refers to all records of its snapshot.
     async fn finish(&self, log: &Rc<RaftGroupLog<B>>, snapshot: &RaftGroupState) -> Result<()> {
-        if !log.raft_group().is_state() && partition_snapshot::split(&snapshot.machine)?.shares.has_locks() {
-            self.log.enable_feature(crate::Feature::QueueLocks).await?;
-        }
         self.log.enable_term_ids_of(&snapshot.term_ids).await?;
         self.log.follow_snapshot(log, snapshot, snapshot.next_offset);
         self.machines.0.borrow_mut().insert(log.raft_group(), snapshot.machine.clone());

@@ -1,4 +1,4 @@
-//! The controller: changes to the cluster metadata (topics, features, producer ids, node liveness, security)
+//! The controller: changes to the cluster metadata (topics, the release level, producer ids, node liveness, security)
 //! and their distribution to the shards.
 //!
 //! It exists on shard 0 of every node, and is active on the node that leads the metadata Raft group. The
@@ -8,21 +8,18 @@
 mod features;
 mod liveness;
 mod security;
-mod settings;
 mod shards;
 mod topics;
 
 pub(crate) use features::check_known;
 
-use crate::metadata::{Command, Metadata, MetadataView, Outcome, TieringChange};
+use crate::metadata::{Command, Metadata, MetadataView, Outcome};
 use crate::retention::RetentionCoordinator;
 use crate::shard::{Shard, shutting_down};
 use crate::state_machine::{ReplicatedStateMachine, StateMachine, reject_unsupported};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::{LocalQueue, Notify};
-use flumen_log::superblock::Feature;
-use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Error, NodeId, ProducerId, Result, ShardId, TopicId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -222,11 +219,16 @@ impl<B: IoBackend> Controller<B> {
     pub async fn commit(&self, command: &Command) -> Result<Outcome> {
         // Only the leader's metadata is known to be current.
         self.metadata.check_serving()?;
+        // Any command may need a feature of the oldest level, so those come first in the log.
+        if let Some(upgrade) = self.pending_upgrade() {
+            self.propose(&upgrade).await?;
+        }
         // Most invalid commands can be rejected before anything is written.
         self.metadata.with(|metadata| metadata.validate(command))?;
-        if command.has_over_three_replicas() && !Feature::FiveReplicas.is_in(self.view().features()) {
-            Box::pin(self.finalize(Feature::FiveReplicas.bit())).await?;
-        }
+        self.propose(command).await
+    }
+
+    async fn propose(&self, command: &Command) -> Result<Outcome> {
         let receiver = self.metadata.propose(command.encode())?;
         self.shard().mark_dirty(&self.metadata);
         self.shard().flush();
@@ -243,56 +245,11 @@ impl<B: IoBackend> Controller<B> {
         Ok(self.view().version())
     }
 
-    /// Enables the features that a change's topic settings need, commits it, and waits until every shard of
-    /// this node has applied it.
+    /// Commits a change, and waits until every shard of this node has applied it.
     ///
     /// # Errors
-    /// As [`Controller::enable_feature`].
+    /// As [`Controller::commit`] and [`Controller::wait_until_applied`].
     pub async fn commit_and_wait(&self, command: &Command) -> Result<Outcome> {
-        if command.settings().is_some_and(TopicSettings::has_texts) {
-            self.shard().log.enable_feature(Feature::SettingsAsText).await?;
-        }
-        if matches!(command, Command::AlterTopic(alter) if alter.wants_large_batches()) {
-            self.shard().log.enable_feature(Feature::LargeBatches).await?;
-        }
-        if command.settings().is_some_and(TopicSettings::names_delay) {
-            self.enable_feature(Feature::Delays).await?;
-        }
-        if command.settings().is_some_and(TopicSettings::is_of_queues) {
-            self.enable_feature(Feature::Queues).await?;
-        }
-        if command.settings().is_some_and(TopicSettings::names_compression_validation) {
-            self.enable_feature(Feature::CompressionValidation).await?;
-        }
-        if command.settings().is_some_and(TopicSettings::names_compact) {
-            // The feature is irreversible, so a command that will be rejected must not enable it.
-            self.metadata.with(|metadata| metadata.validate(command))?;
-            self.enable_feature(Feature::Compaction).await?;
-        }
-        if command.settings().is_some_and(TopicSettings::is_replicated_memory) {
-            self.metadata.with(|metadata| metadata.validate(command))?;
-            self.enable_feature(Feature::ReplicatedMemory).await?;
-        }
-        if command.settings().and_then(TopicSettings::leader_racks).is_some() {
-            self.metadata.with(|metadata| metadata.validate(command))?;
-            self.enable_feature(Feature::LeaderPlacement).await?;
-        }
-        if command.settings().is_some_and(TopicSettings::names_job_order) {
-            self.metadata.with(|metadata| metadata.validate(command))?;
-            self.enable_feature(Feature::JobOrder).await?;
-            self.enable_if_supported(Feature::FinishedJobs).await?;
-        }
-        if command.settings().is_some_and(TopicSettings::names_key_order) {
-            self.enable_if_supported(Feature::QueueLocks).await?;
-        }
-        if matches!(command, Command::Tiering(_)) {
-            // Adopted and restored records may have markers.
-            self.enable_feature(Feature::Tiering).await?;
-            self.enable_feature(Feature::Transactions).await?;
-        }
-        if matches!(command, Command::Tiering(TieringChange::Claim(_))) {
-            self.enable_feature(Feature::StoreClaims).await?;
-        }
         let outcome = self.commit(command).await?;
         self.wait_until_applied().await?;
         Ok(outcome)

@@ -34,7 +34,7 @@ pub mod stored_offsets;
 pub mod table;
 pub mod tiering;
 
-pub use flumen_log::superblock::Feature;
+pub use flumen_log::superblock::{Feature, Level};
 pub use flumen_state::{
     groups, metadata, mirrored, offset_gaps, offsets, open_transactions, partition_snapshot, producers,
     security, shares, tiered, transactions,

@@ -6,7 +6,6 @@ use crate::shard::ShardHandle;
 use bytes::BytesMut;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
-use flumen_model::node::features::Feature;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_state::metadata::Topic;
@@ -98,8 +97,7 @@ impl<B: IoBackend> MirrorWriter<B> {
     /// The batch can never fit, the disk is full, or the partition's followers do not respond.
     pub async fn admit(&self, partition: &Partition<B>, bytes: usize) -> Result<()> {
         let log = &self.shard.log;
-        if bytes > ORDINARY_BATCH_BYTES_MAX && !log.journal().allows_large_appends() {
-            log.enable_feature(Feature::LargeBatches).await?;
+        if bytes > ORDINARY_BATCH_BYTES_MAX {
             log.journal().allow_large_appends();
         }
         if self.shard.is_disk_low() && self.shard.tiering().is_behind(partition) {

@@ -211,8 +211,6 @@ pub struct ShardLog<B: IoBackend> {
     pub(crate) has_term_ids: Cell<bool>,
     /// Another node has seen the journal in a later state than the one that was recovered.
     has_lost_writes: Cell<bool>,
-    /// The data directory is known to have the compaction feature.
-    has_compaction: Cell<bool>,
     /// The ticket of the latest Raft group removal, until it is durable.
     removal: Cell<Option<Ticket>>,
     last_write: RefCell<last_write::LastWrite>,
@@ -266,7 +264,6 @@ impl<B: IoBackend> ShardLog<B> {
             due: RefCell::default(),
             is_member: Cell::new(false),
             has_term_ids: Cell::new(false),
-            has_compaction: Cell::new(false),
             removal: Cell::new(None),
             last_write: RefCell::default(),
             stats: Cell::default(),

@@ -8,7 +8,7 @@ mod member;
 mod shard_layout;
 
 pub use flumen_model::node::features::{
-    FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature,
+    FEATURES_KNOWN, FEATURES_OF_DIRECTORIES, FEATURES_OF_MEMBERS, Feature, Level,
 };
 pub use keeper::SuperblockKeeper;
 pub use member::{FIRST_MEMBERS_MAX, Member};

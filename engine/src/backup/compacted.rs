@@ -12,7 +12,6 @@ use crate::compacted_chunk::{Admission, NOTHING_STAGED, Receiver, order_of};
 use crate::compaction::CompactionOrder;
 use crate::shares::OffsetRanges;
 use flumen_io::IoBackend;
-use flumen_log::superblock::Feature;
 use flumen_log::{LogEvents, Origin, RaftGroupLog, RaftGroupState};
 use flumen_model::node::limits::BACKFILL_SEGMENT_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
@@ -47,7 +46,6 @@ impl<'a, B: IoBackend> CompactedCopy<'a, B> {
     /// Durably copies the partition. After an error the backup has its previous records.
     pub(super) async fn run(mut self) -> Result<()> {
         let segments = self.log.segments().expect("a partition has segments");
-        self.shard.log.enable_feature(Feature::Compaction).await?;
         let source_bytes =
             self.source.compacted_records(self.log.raft_group(), DEFER_COMPACTION).await?.stored_bytes;
         let mut is_whole = segments.stored_bytes() > source_bytes.saturating_mul(2)

@@ -9,7 +9,6 @@ use crate::{divergence, partition_snapshot};
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_log::superblock::Feature;
 use flumen_log::{RaftGroupLog, RaftGroupState, SnapshotState};
 use flumen_model::node::limits::WRITE_GROUP_BYTES_MAX;
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
@@ -123,19 +122,9 @@ impl<B: IoBackend> CatchUp<B> {
         let snapshot = snapshot.map_err(|_| Error::new(Code::NotReady, "the leader does not respond"))??;
         let bytes = snapshot.len();
         let state = RaftGroupState::decode(snapshot, raft_group)?;
-        // The snapshot may arrive before the metadata that enables its format.
         if !raft_group.is_state() {
-            let parts = partition_snapshot::split(&state.machine)?;
-            let features = [
-                parts.orders.map(|_| Feature::Compaction),
-                parts.transactions.map(|_| Feature::Transactions),
-                parts.mirrored.map(|_| Feature::Mirroring),
-                parts.shares.has_locks().then_some(Feature::QueueLocks),
-                parts.shares.mirrored().map(|_| Feature::FinishedJobs),
-            ];
-            for feature in features.into_iter().flatten() {
-                self.shard.log.enable_feature(feature).await?;
-            }
+            // A snapshot that cannot be restored must not replace the log.
+            partition_snapshot::split(&state.machine)?;
         }
         if !self.shard.admits(bytes.min(WRITE_GROUP_BYTES_MAX)) {
             return Err(Error::new(Code::Busy, "the journal has no capacity for the snapshot"));

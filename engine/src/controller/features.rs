@@ -1,17 +1,13 @@
-//! Feature finalization. A cluster enables a feature that older releases cannot read only when a request
-//! needs it and all nodes support it. This is irreversible: from then on, the other nodes and the data
-//! directories reject older releases.
+//! The release level. The controller enables the oldest level unasked, since every peer supports it. It raises the
+//! level only on request, once all nodes support the new one. That is irreversible: from then on, the nodes and
+//! their data directories refuse earlier releases.
 
 use super::Controller;
-use crate::metadata::{Command, Metadata, Node, NodeState};
+use crate::metadata::{Command, Metadata, MetadataView, NodeState};
 use flumen_io::IoBackend;
-use flumen_log::superblock::{FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
+use flumen_log::superblock::{FEATURES_KNOWN, Level};
 use flumen_model::{Code, Error, NodeId, Result};
 use std::cell::OnceCell;
-use std::time::Duration;
-
-/// Within this time after a feature is finalized, all nodes have disconnected from those that lack it.
-const DISCONNECT_DELAY: Duration = Duration::from_secs(2);
 
 /// Returns the feature bits that another node supports; `None` if it has never connected.
 type FeaturesOf = Box<dyn Fn(NodeId) -> Option<u64>>;
@@ -32,124 +28,59 @@ impl<B: IoBackend> Controller<B> {
         self.peer_features.0.get().and_then(|features_of| features_of(node))
     }
 
-    /// Rejects features that a node does not support, or is not known to support.
-    fn check_nodes_support<'a>(&self, nodes: impl Iterator<Item = &'a Node>, features: u64) -> Result<()> {
+    /// Rejects a level that a node does not support, or is not known to support.
+    fn check_nodes_support(&self, view: &MetadataView, level: Level) -> Result<()> {
         let mut older = Vec::new();
-        let mut unreachable = Vec::new();
-        for node in nodes.filter(|node| node.id != self.node && node.state != NodeState::Lost) {
+        let mut offline = Vec::new();
+        for node in view.nodes().iter().filter(|node| node.id != self.node && node.state != NodeState::Lost) {
             match self.features_of(node.id).filter(|_| !node.offline) {
-                Some(known) if features & !known == 0 => {}
+                Some(known) if level.is_in(known) => {}
                 Some(_) => older.push(node.id),
-                None => unreachable.push(node.id),
+                None => offline.push(node.id),
             }
         }
-        let what: Vec<_> = Feature::finalized(features).map(Feature::description).collect();
-        let what = what.join(" and ");
-        let message = match (&older[..], &unreachable[..]) {
+        let message = match (&older[..], &offline[..]) {
             ([], []) => return Ok(()),
             ([], [node]) => {
-                format!("node {node} is unreachable and must support {what}; start it first")
+                format!(
+                    "node {node} is offline and must support release level {level}; start or remove it first"
+                )
             }
-            ([], nodes) => {
-                format!("nodes {} are unreachable and must support {what}; start them first", list(nodes))
-            }
-            ([node], _) => format!("node {node} runs a release that cannot read {what}; upgrade it first"),
+            ([], nodes) => format!(
+                "nodes {} are offline and must support release level {level}; start or remove them first",
+                list(nodes)
+            ),
+            ([node], _) => format!("node {node} runs an earlier release than {level}; upgrade it first"),
             (nodes, _) => {
-                format!("nodes {} run a release that cannot read {what}; upgrade them first", list(nodes))
+                format!("nodes {} run an earlier release than {level}; upgrade them first", list(nodes))
             }
         };
         Err(Error::new(Code::Unsupported, message))
     }
 
-    /// Enables a feature wherever data that needs it will be written: in the directory of a standalone node,
-    /// or else in the whole cluster. Call it before proposing such data.
-    ///
-    /// # Errors
-    /// [`Code::Unsupported`], which names the nodes that lack the feature; an I/O error; or as
-    /// [`Controller::commit`].
-    pub async fn enable_feature(&self, feature: Feature) -> Result<()> {
-        match self.view().is_cluster() {
-            true => self.finalize(feature.bit()).await,
-            false => self.shard().log.enable_feature(feature).await,
-        }
+    /// The command that initialized metadata of an earlier release needs to reach the oldest level.
+    pub(crate) fn pending_upgrade(&self) -> Option<Command> {
+        let view = self.view();
+        (view.identity().is_some() && !Level::OLDEST.is_in(view.features()))
+            .then_some(Command::FinalizeFeatures { features: Level::OLDEST.features() })
     }
 
-    /// Permanently enables the cluster features in a bit mask, and waits until this node's shards have
-    /// applied that.
+    /// Permanently raises the release level to that of a set of features, and waits until this node's shards have
+    /// applied it. A node of 0.1.4 requests single features, and gets all of its level.
     ///
     /// # Errors
-    /// As [`Controller::enable_feature`].
+    /// [`Code::Unsupported`], which names the nodes that prevent it; or as [`Controller::commit`].
     pub async fn finalize(&self, features: u64) -> Result<()> {
         check_known(features)?;
+        let level = Level::of(features);
         let view = self.metadata.read(Metadata::view)?;
-        let features = features & !view.features();
-        if features != 0 {
-            // An offline node without replicas or a vote is ignored: its disk may be long gone.
-            let is_required = |node: &&Node| {
-                !node.offline || node.votes || view.partitions().any(|one| one.on(node.id).is_some())
-            };
-            self.check_nodes_support(view.nodes().iter().filter(is_required), features)?;
-            self.commit(&Command::FinalizeFeatures { features }).await?;
+        if level > view.level() {
+            self.check_nodes_support(&view, level)?;
+        }
+        if !level.is_in(view.features()) {
+            self.propose(&Command::FinalizeFeatures { features: level.features() }).await?;
         }
         self.wait_until_applied().await
-    }
-
-    /// Enables a feature if all nodes support it, and returns whether they do. Queues work without theirs, as
-    /// in release 0.1.2.
-    ///
-    /// # Errors
-    /// An I/O error, or as [`Controller::commit`].
-    pub async fn enable_if_supported(&self, feature: Feature) -> Result<bool> {
-        match self.enable_feature(feature).await {
-            // The shards learn of it from the metadata, also on a standalone node.
-            Ok(()) => self.finalize(feature.bit()).await.map(|()| true),
-            Err(error) if error.code == Code::Unsupported => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Enables all features of this release.
-    ///
-    /// # Errors
-    /// As [`Controller::finalize`].
-    pub async fn finalize_all(&self) -> Result<()> {
-        self.finalize(FEATURES_KNOWN & !FEATURES_OF_MEMBERS).await
-    }
-
-    /// Enables reassignments. An offline node does not block this if it supported them when it last
-    /// connected, or if the caller `replaces` a node, which may be that one. If it returns with an older
-    /// release, it is told to upgrade.
-    ///
-    /// # Errors
-    /// As [`Controller::finalize`].
-    pub async fn enable_reassignments(&self, replaces: bool) -> Result<()> {
-        if !self.metadata.read(Metadata::view)?.is_cluster() {
-            return Err(Error::new(
-                Code::InvalidRequest,
-                "this node is standalone; start it with --peer, and other nodes with --join",
-            ));
-        }
-        self.finalize_despite_outage(Feature::Reassignments, replaces).await
-    }
-
-    /// Finalizes a feature by the rules of [`Controller::enable_reassignments`].
-    pub(super) async fn finalize_despite_outage(&self, feature: Feature, replaces: bool) -> Result<()> {
-        let features = feature.bit();
-        let view = self.metadata.read(Metadata::view)?;
-        if view.features() & features == 0 {
-            let is_exempt = |node: &Node| {
-                replaces || self.features_of(node.id).is_some_and(|known| known & features != 0)
-            };
-            self.check_nodes_support(
-                view.nodes().iter().filter(|node| !(node.offline && is_exempt(node))),
-                features,
-            )?;
-            self.commit(&Command::FinalizeFeatures { features }).await?;
-            if view.nodes().iter().any(|node| node.offline) {
-                self.shard().backend.sleep(DISCONNECT_DELAY).await;
-            }
-        }
-        Ok(())
     }
 }
 

@@ -2,7 +2,6 @@
 //! this node has applied it.
 
 use super::Controller;
-use crate::Feature;
 use crate::metadata::{AlterTopic, Command, CreateTopic, Outcome, Topic, topic_exists};
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{
@@ -177,20 +176,7 @@ impl<B: IoBackend> Controller<B> {
         if validate_only {
             return self.metadata.with(|metadata| metadata.validate(&command)).map(drop);
         }
-        self.commit_and_wait(&command).await?;
-        // Setting these again upgrades a queue of release 0.1.2, although the command then changes nothing.
-        let sets = |setting: &str, value: &str| {
-            changes
-                .iter()
-                .any(|(key, change)| key == setting && matches!(change, Change::Set(new) if new == value))
-        };
-        if sets(QUEUE_ORDER, "key") {
-            self.enable_if_supported(Feature::QueueLocks).await?;
-        }
-        if sets(QUEUE_ORDER, "key") || sets(QUEUE_SCHEDULE_ENABLE, "true") {
-            self.enable_if_supported(Feature::FinishedJobs).await?;
-        }
-        Ok(())
+        self.commit_and_wait(&command).await.map(drop)
     }
 
     /// Deletes a topic. Clients no longer see it when this returns; its files are deleted in the background.

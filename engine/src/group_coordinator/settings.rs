@@ -5,19 +5,13 @@ use crate::groups::{AlterGroupSettings, ConsumerSettings, ListGroupSettings, che
 use crate::offsets::{Command, SubscriptionName, UpdateSettings};
 use flumen_io::IoBackend;
 use flumen_log::superblock::Feature;
-use flumen_model::{Code, Error, Result};
+use flumen_model::Result;
 
 impl<B: IoBackend> GroupCoordinator<B> {
     pub(super) async fn alter_group_settings(&self, request: AlterGroupSettings) -> Result<()> {
         check_named(&request.group)?;
         let group = SubscriptionName::of_group(&request.group)?;
-        let view = self.shard().view();
-        if !view.is_cluster() {
-            Box::pin(self.shard().require_controller()?.enable_feature(Feature::GroupSettings)).await?;
-        } else if !Feature::GroupSettings.is_in(view.features()) {
-            let message = "the coordinator's metadata does not show group settings as enabled yet; retry";
-            return Err(Error::new(Code::NotReady, message));
-        }
+        self.shard().view().require(Feature::GroupSettings)?;
         self.offsets.check_serving()?;
         let update = UpdateSettings { group, bounds: self.bounds(), updates: request.updates };
         self.commit(&Command::UpdateSettings(update)).await.map(drop)

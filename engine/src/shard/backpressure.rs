@@ -33,14 +33,14 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Waits until the journal and the partition have capacity for a batch, and enables large batches in the
-    /// directory if it needs them. Flushes earlier proposals while it waits. Returns at once for a batch that
+    /// journal if it needs them. Flushes earlier proposals while it waits. Returns at once for a batch that
     /// could never fit, so that it gets its error.
     pub async fn wait_to_produce(&self, raft_group: RaftGroupId, bytes: usize) {
         if bytes > self.batch_bytes_max {
             return;
         }
         if bytes > ORDINARY_BATCH_BYTES_MAX {
-            self.enable_large_batches(raft_group, bytes).await;
+            self.enable_large_batches(raft_group, bytes);
         }
 
         let until = self.backend.now().plus(FOLLOWER_STALL_TIMEOUT);

@@ -170,8 +170,7 @@ impl<B: IoBackend> Shard<B> {
             false => recovery::recover(&backend, config.log, &mut machines).await?,
         };
         if config.members != [config.node] || recovered.log.is_member() {
-            // A follower must accept whatever its leader accepted. Releases without large batches reject a
-            // member's directory anyway.
+            // A follower must accept whatever its leader accepted.
             recovered.log.journal().allow_large_appends();
         }
         let handle =

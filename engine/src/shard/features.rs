@@ -1,11 +1,11 @@
-//! The shard's part in feature finalization: it enables the cluster's features in its data directory.
+//! The shard's part in the release level: its data directory gets the feature bits of the metadata.
 
 use super::{Shard, shutting_down};
 use crate::controller::check_known;
 use crate::metadata::MetadataView;
 use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
-use flumen_log::superblock::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_OF_MEMBERS, Feature};
+use flumen_log::superblock::{FEATURES_OF_DIRECTORIES, FEATURES_OF_MEMBERS, Feature};
 use flumen_model::Result;
 use std::time::Duration;
 
@@ -13,30 +13,20 @@ use std::time::Duration;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<B: IoBackend> Shard<B> {
-    /// The features of this release that the cluster has not enabled.
-    pub fn unfinalized(&self) -> impl Iterator<Item = Feature> {
-        Feature::finalized(!self.view.borrow().features())
-    }
-
-    /// Enables the cluster's finalized features in the data directory, before this shard writes anything that
-    /// needs them.
+    /// Enables the metadata's features in the data directory, before this shard writes anything that needs them.
+    /// A member's directory never gets them earlier, or no release could rejoin peers that lack them.
     ///
     /// # Errors
     /// This release does not support one of them, or the node shuts down.
     pub(super) async fn enable_finalized_features(&self, view: &MetadataView) -> Result<()> {
-        let new = view.features() & !self.view.borrow().features() & !FEATURES_OF_MEMBERS;
+        let features = view.features() & !FEATURES_OF_MEMBERS;
+        let new = features & !self.view.borrow().features();
         check_known(new)?;
-        let is_final = new != 0 && FEATURES_BEFORE_JOURNAL_BYPASS & !view.features() == 0;
-        let features =
-            Vec::from_iter(Feature::finalized(new).chain(is_final.then_some(Feature::JournalBypass)));
-        if features.is_empty() {
+        if new == 0 {
             return Ok(());
         }
-
-        // The view is not applied before this succeeds, since it may need the features. So the only choices
-        // are to retry or to stop.
-        while let Err(error) = self.log.enable_features(&features).await {
-            tracing::error!(%error, "failed to enable a cluster feature in the data directory; retrying");
+        while let Err(error) = self.log.enable_features(features | FEATURES_OF_DIRECTORIES).await {
+            tracing::error!(%error, "failed to store the release level in the data directory; retrying");
             self.backend.sleep(RETRY_INTERVAL).await;
             if self.closing.get() {
                 return Err(shutting_down());

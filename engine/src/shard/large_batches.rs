@@ -1,26 +1,18 @@
-//! Batches over 4 MiB. The topic must allow them, the journal must be large enough, and the directory's
-//! format is upgraded before the first one is accepted.
+//! Batches over 4 MiB. The topic must allow them, and the journal must be large enough.
 
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::partition::Partition;
 use flumen_io::IoBackend;
-use flumen_log::superblock::Feature;
 use flumen_model::node::limits::{
     BATCH_BYTES_HARD_MAX, BLOCK_BYTES, JOURNAL_FILES, ORDINARY_BATCH_BYTES_MAX,
 };
 use flumen_model::{Code, Error, RaftGroupId, Result};
 
 impl<B: IoBackend> Shard<B> {
-    /// Enables large batches in the directory if the topic allows one of this size. After a failure, the
-    /// batch is rejected with an error.
-    pub(super) async fn enable_large_batches(&self, raft_group: RaftGroupId, bytes: usize) {
-        if self.partition(raft_group).is_ok_and(|partition| self.lacks_format(&partition, bytes)) {
-            match self.log.enable_feature(Feature::LargeBatches).await {
-                Ok(()) => self.log.journal().allow_large_appends(),
-                Err(error) => {
-                    tracing::error!(%error, "failed to enable batches over 4 MiB in the data directory")
-                }
-            }
+    /// Makes the journal keep space for a large batch, if the topic allows one of this size.
+    pub(super) fn enable_large_batches(&self, raft_group: RaftGroupId, bytes: usize) {
+        if self.partition(raft_group).is_ok_and(|partition| self.lacks_large_appends(&partition, bytes)) {
+            self.log.journal().allow_large_appends();
         }
     }
 
@@ -29,7 +21,7 @@ impl<B: IoBackend> Shard<B> {
         self.view.borrow().batch_bytes_max().map_or(self.batch_bytes_max, |bytes| bytes as usize)
     }
 
-    fn lacks_format(&self, partition: &Partition<B>, bytes: usize) -> bool {
+    fn lacks_large_appends(&self, partition: &Partition<B>, bytes: usize) -> bool {
         bytes > ORDINARY_BATCH_BYTES_MAX
             && !self.log.journal().allows_large_appends()
             && bytes <= partition.settings().batch_bytes_max(&self.limits)
@@ -62,9 +54,8 @@ impl<B: IoBackend> Shard<B> {
             );
             return Err(Error::new(Code::BatchTooLarge, message));
         }
-        if self.lacks_format(partition, bytes) {
-            let message =
-                "failed to enable batches over 4 MiB in the data directory; check the node's log and retry";
+        if self.lacks_large_appends(partition, bytes) {
+            let message = "the topic has only just allowed batches over 4 MiB; retry";
             return Err(Error::new(Code::NotReady, message));
         }
         Ok(())

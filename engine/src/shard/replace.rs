@@ -5,7 +5,6 @@
 use super::Shard;
 use crate::metadata::Command;
 use flumen_io::IoBackend;
-use flumen_log::superblock::Feature;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -25,18 +24,14 @@ impl<B: IoBackend> Shard<B> {
 
         // Only a leader that remains after this wait has a majority without the corrupt replica.
         self.backend.sleep(STEP_DOWN_TIMEOUT).await;
-        let features = Feature::ReplicaReplacement.bit();
-        propose(Command::FinalizeFeatures { features });
-
         while !corrupt.is_empty() && !self.closing.get() {
             // Earlier messages may be from a leader that has stepped down since, so only those of this
             // interval count.
             self.led_elsewhere.take();
             self.backend.sleep(CHECK_INTERVAL).await;
             let led = self.led_elsewhere.take();
-            let is_known = self.view().features() & features != 0;
             corrupt.retain(|one| !one.closed.get());
-            for partition in corrupt.extract_if(.., |one| is_known && led.contains(&one.raft_group())) {
+            for partition in corrupt.extract_if(.., |one| led.contains(&one.raft_group())) {
                 propose(Command::RenewReplica {
                     raft_group: partition.raft_group(),
                     replica: partition.log.state().replica,

@@ -10,6 +10,7 @@ use crate::group_coordinator::GroupCoordinator;
 use crate::metadata::{Command, Init};
 use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
+use flumen_model::node::features::Level;
 use flumen_model::{Code, Error, RaftGroupId, Result, UnixMillis};
 use std::rc::Rc;
 use uuid::Uuid;
@@ -121,7 +122,8 @@ impl<B: IoBackend> Shard<B> {
             self.progress.notified().await;
         }
 
-        controller.commit_and_wait(&Command::Init(Init::fresh(node, directory, shards, 0, now))).await?;
+        let init = Init::fresh(node, directory, shards, Level::NEWEST.features(), now);
+        controller.commit_and_wait(&Command::Init(init)).await?;
         coordinator.start();
         Ok(())
     }
@@ -145,6 +147,10 @@ impl<B: IoBackend> Shard<B> {
                 return Err(shutting_down());
             }
             self.progress.notified().await;
+        }
+        // A controller of 0.1.4 does this only on request, and an idle one of this release has no reason to.
+        if let Some(upgrade) = controller.pending_upgrade() {
+            let _ = controller.proposals().try_push(upgrade);
         }
         self.publish_metadata();
         // Until then, a shard would tell clients that no topics exist.

@@ -51,7 +51,6 @@ pub use topic::{
 pub use topology::{Assignment, JoinNode, TopologyChange};
 pub use view::{ClusterIdentity, MetadataView};
 
-use flumen_model::node::features::Feature;
 use flumen_model::security::Acl;
 use flumen_model::{NodeId, ProducerId, RaftGroupId, Result, ShardId};
 use placement::Loads;
@@ -138,16 +137,6 @@ impl Metadata {
     /// collides; `InvalidRequest` for a second, different initialization.
     pub fn validate(&self, command: &Command) -> Result<Outcome> {
         self.clone().change(command)
-    }
-
-    /// Like [`Metadata::validate`], as if the reassignment feature were finalized.
-    ///
-    /// # Errors
-    /// The same as [`Metadata::validate`].
-    pub fn validate_with_reassignments(&self, command: &Command) -> Result<Outcome> {
-        let mut copy = self.clone();
-        copy.change(&Command::FinalizeFeatures { features: Feature::Reassignments.bit() })?;
-        copy.change(command)
     }
 
     /// The index of the last command that was applied; 0 before the first.

@@ -92,12 +92,6 @@ impl Shares {
         self.get(name).is_some_and(|known| known.deletes_acknowledged() || !deletes_acknowledged)
     }
 
-    /// Whether any record has the state [`RecordState::Locked`].
-    pub fn has_locks(&self) -> bool {
-        let mut runs = self.ledgers.values().flat_map(|ledger| ledger.runs.iter());
-        runs.any(|(_, state)| matches!(state, RecordState::Locked { .. }))
-    }
-
     /// All share groups. The [`MIRRORED_LEDGER`] is none.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Ledger)> {
         self.ledgers.iter().skip(self.mirrored().is_some().into()).map(|(name, ledger)| (&**name, ledger))

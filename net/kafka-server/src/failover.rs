@@ -15,7 +15,6 @@ pub(crate) use outage::Outage;
 use crate::connection::Connection;
 use crate::context::RequestContext;
 use crate::server::Server;
-use flumen_engine::Feature;
 use flumen_io::local::{DELIVERIES_PER_STEP, timeout, yield_to_deliveries};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::NodeId;
@@ -57,10 +56,8 @@ impl<B: IoBackend> Server<B> {
         self.cut_off.borrow().is_recent(self.backend().now()) && self.client_failover() != ClientFailover::Off
     }
 
-    /// An earlier release could not store the setting that turns this off.
     fn client_failover(&self) -> ClientFailover {
-        let is_available = self.shard().with_view(|view| Feature::TermIds.is_in(view.features()));
-        if is_available { self.shard().live().stored.client_failover } else { ClientFailover::Off }
+        self.shard().live().stored.client_failover
     }
 
     async fn disconnect_stale_clients(self: Rc<Self>) {

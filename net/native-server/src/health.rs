@@ -7,7 +7,7 @@ use flumen_engine::metadata::{Address, LeaderPolicy, MetadataView, Node, Topic};
 use flumen_engine::share_partitions::QueueRisks;
 use flumen_engine::shares::JobOrder;
 use flumen_engine::tiering::{StoreHealth, claim_problem};
-use flumen_engine::{Feature, Shard};
+use flumen_engine::{Level, Shard};
 use flumen_io::IoBackend;
 use flumen_model::{NodeId, RaftGroupId};
 use flumen_rpc::Router;
@@ -46,6 +46,8 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
         .filter(|(reason, count)| reason.is_fault() && *count > 0);
     status["compaction_held"] = Value::from_iter(faults.map(|(reason, count)| (reason.name(), count)));
     if shard.controller().is_some() {
+        status["level"] = view.level().to_string().into();
+        status["level_max"] = Level::NEWEST.to_string().into();
         let min_insync = |topic: &Topic| shard.settings_of(topic).replicas_min();
         status["min_insync_capped"] = topics(&view, |topic| min_insync(topic) > assigned(topic));
         status["min_insync_all"] =
@@ -53,12 +55,6 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>, router:
         // A mirrored queue is a plain topic until its promotion.
         status["job_order_without_queue"] =
             topics(&view, |topic| topic.settings.ignores_job_order() && topic.active_link().is_none());
-        status["queues_without_replicated_locks"] = topics(&view, |topic| {
-            topic.settings.orders_by_key() && !Feature::QueueLocks.is_in(view.features())
-        });
-        status["queues_keeping_finished_jobs"] = topics(&view, |topic| {
-            topic.settings.schedules_jobs() && !Feature::FinishedJobs.is_in(view.features())
-        });
     }
     if let Some(coordinator) = shard.group_coordinator() {
         status["queues_consumed_early"] =
@@ -235,6 +231,8 @@ fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Valu
     };
     let single = topics(view, |topic| topic.partitions.iter().any(|partition| partition.is_single));
     let policy = LeaderPolicy::of(view);
+    let unfinalized =
+        [Level::OLDEST, Level::NEWEST].into_iter().filter(|level| !level.is_in(view.features()));
     let mut held: BTreeMap<NodeId, usize> = BTreeMap::new();
     view.partitions()
         .flat_map(|partition| &partition.replicas)
@@ -259,7 +257,8 @@ fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Valu
         "lost_with": by_node(&status.lost_with),
         "voters": shard.voters().iter().map(|node| node.0).collect::<Vec<_>>(),
         "moving": view.partitions().filter(|partition| partition.reassignment.is_some()).count(),
-        "unfinalized": shard.unfinalized().map(Feature::description).collect::<Vec<_>>(),
+        "level": view.level().to_string(),
+        "unfinalized": Vec::from_iter(unfinalized.map(|level| format!("release level {level}"))),
         "replicas_missing": status.replicas_missing,
         "topics_with_one_replica": single["topics"],
         "topics_with_one_replica_count": single["count"],

@@ -190,7 +190,7 @@ async fn serve<B: IoBackend>(
     let kafka = listeners.as_ref().map(KafkaListeners::addresses).unwrap_or_default();
     let listening = Listening { native: listener.local_addr(), kafka };
     membership.announce(backend, context, &core_shards, &listening).await;
-    ShardReporter::start(context, &superblock, &first_shard, router, directory.is_new).await;
+    ShardReporter::start(context, &superblock, &first_shard, router).await;
     context.observer.ready(listening);
     let shards = core_shards.shards();
     let last_count = keep_counting(backend, context.config.data.all());

@@ -22,7 +22,7 @@ use crossbeam_queue::ArrayQueue;
 use flumen_io::{IoBackend, Lock, Machine};
 use flumen_log::ShardLogSpec;
 use flumen_log::journal::{self, JournalSpec};
-use flumen_log::superblock::{FORMAT_VERSION, Feature, Superblock};
+use flumen_log::superblock::{FEATURES_OF_DIRECTORIES, FORMAT_VERSION, Level, Superblock};
 use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::{Code, Error, Result, ShardId};
 use std::io;
@@ -265,22 +265,24 @@ where
     result.pop().ok_or_else(|| Error::new(Code::Closed, "the I/O backend stopped without a result"))?
 }
 
-/// Upgrades a stopped node's directory to the format features of a new one. Returns false if it already had
-/// them.
+/// Raises the release level of a stopped standalone node to the newest. Returns false if it already had it.
 ///
 /// # Errors
-/// The directory is in use by a running node or holds no node, or the disk fails.
+/// The directory is in use by a running node, holds no node or belongs to a cluster, or the disk fails.
 pub fn finalize<M: Machine>(machine: M, data: PathBuf) -> Result<bool> {
     on_one_core(machine, |backend| async move {
         let (_lock, superblock) = lock_node(&backend, &data).await?;
-        // A member gets term ids from `flumen cluster finalize`, because all nodes must understand them.
-        let term_ids = superblock.member.is_none().then_some(Feature::TermIds);
-        let mut has_changed = false;
-        for feature in [Feature::JournalBypass].into_iter().chain(term_ids) {
-            has_changed |= !superblock.has(feature);
-            Superblock::enable_feature(&backend, &data, feature).await?;
+        let is_raised = Level::of(superblock.features) < Level::NEWEST;
+        if is_raised && superblock.member.is_some() {
+            let message = format!(
+                "{} belongs to a cluster, whose nodes share one release level; start the node, and run \
+                 `flumen cluster finalize`",
+                data.display()
+            );
+            return Err(Error::new(Code::InvalidRequest, message));
         }
-        Ok(has_changed)
+        Superblock::enable_features(&backend, &data, Level::NEWEST.directory_features()).await?;
+        Ok(is_raised)
     })
 }
 
@@ -317,14 +319,10 @@ fn refuse_foreign(data: &Path, names: &[String]) -> Result<()> {
     }
 }
 
-/// The features of a new directory. A member and a backup get term ids from their cluster.
+/// The features of a new directory. A member gets its level from its cluster, and a backup from its source.
 fn initial_features(config: &NodeConfig, node_name: &str) -> u64 {
-    if config.limits.journal_bypass_bytes_min == 0 {
-        // The documented way to create a directory that every release opens.
-        return 0;
-    }
     let is_standalone = config.cluster.is_none() && !label::is_of_backup(node_name);
-    Feature::JournalBypass.bit() | if is_standalone { Feature::TermIds.bit() } else { 0 }
+    if is_standalone { Level::NEWEST.directory_features() } else { FEATURES_OF_DIRECTORIES }
 }
 
 pub(crate) async fn format<B: IoBackend>(

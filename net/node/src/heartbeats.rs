@@ -169,17 +169,13 @@ impl<B: IoBackend> NodeHeartbeats<B> {
         }
     }
 
-    /// Starts the heartbeat timeout of each new peer, so that a peer that never connects counts as down. It
-    /// does nothing while the cluster still admits a release without heartbeats.
+    /// Starts the heartbeat timeout of each new peer, so that a peer that never connects counts as down.
     fn expect_peers(&self, roster: &Roster, expected: &mut BTreeSet<NodeId>) {
-        let earlier_features = Heartbeat::FEATURE - 1;
-        if !roster.supports_required_features(earlier_features) {
-            for node in roster.peers().into_iter().filter(|node| expected.insert(*node)) {
-                self.peers
-                    .borrow_mut()
-                    .entry(node)
-                    .or_insert(Peer { heard_at: self.backend.now(), ..Peer::default() });
-            }
+        for node in roster.peers().into_iter().filter(|node| expected.insert(*node)) {
+            self.peers
+                .borrow_mut()
+                .entry(node)
+                .or_insert(Peer { heard_at: self.backend.now(), ..Peer::default() });
         }
     }
 

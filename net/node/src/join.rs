@@ -186,7 +186,7 @@ impl<B: IoBackend> InquiryHandler<B> {
             Some(_) if is_removed_or_lost(&view, id) => return Ok(InquiryResponse::Removed),
             // The sender cannot announce its new address before the controller reaches it. The response must
             // not wait for a controller.
-            Some(_) if has_new_address && view.has_reassignments() => drop(shard.backend().spawn(join)),
+            Some(_) if has_new_address => drop(shard.backend().spawn(join)),
             Some(_) => {}
         }
         // A controller soon records all addresses. Until there is one, nodes that only know this one learn of

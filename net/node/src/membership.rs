@@ -12,15 +12,12 @@ use crate::peers::{PeerLinks, open_peer_listener, publish_members};
 use crate::replace::DiskReplacement;
 use crate::{Handle, Listening};
 use flumen_engine::Shard;
-use flumen_engine::metadata::{Addresses, Announcement, Command, Init, Member, MetadataView, Outcome};
+use flumen_engine::metadata::{Addresses, Announcement, Command, Init, Member, MetadataView};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
-use flumen_log::superblock::{
-    FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature, Superblock,
-};
-use flumen_model::node::limits::FAILOVER_REPLICAS;
+use flumen_log::superblock::{Feature, Level, Superblock};
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, UnixMillis};
-use flumen_peers::{PeerListener, Roster};
+use flumen_peers::PeerListener;
 use flumen_rpc::{ChangeMetadata, Router};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -121,7 +118,9 @@ impl<B: IoBackend> Membership<B> {
         let Superblock { directory_id, shards, .. } = self.superblock;
         let first_shard = core_shards.first_shard();
         let Some((member, old_copies)) = self.cluster.as_ref().zip(core_shards.old_copies()) else {
-            return first_shard.start_standalone(directory_id, directory_id, shards).await;
+            first_shard.start_standalone(directory_id, directory_id, shards).await?;
+            // `flumen finalize` raises only the directory's level.
+            return first_shard.require_controller()?.finalize(self.superblock.features).await;
         };
         context.observer.waiting_for_peers();
         let readers = member.peers.roster().clone();
@@ -295,33 +294,13 @@ async fn propose_bootstrap<B: IoBackend>(
 ) -> Result<()> {
     let now = UnixMillis(backend.wall_ms());
     if superblock.member.as_ref().is_some_and(|member| member.known.len() == 1) {
-        // The node starts a cluster alone. It may have topics from running standalone.
+        // The node starts a cluster alone. If it has run standalone, it keeps its topics and its level.
         let Superblock { directory_id, shards, .. } = *superblock;
-        let init = Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now));
-        let was_empty = matches!(shard.require_controller()?.commit(&init).await?, Outcome::Initialized);
-        // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has
-        // too.
-        let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { Feature::Reassignments.bit() };
-        // Nodes that join will store its topics and transactions.
-        let in_use = Feature::Compaction.bit()
-            | Feature::Transactions.bit()
-            | Feature::ReplicatedMemory.bit()
-            | Feature::JobOrder.bit()
-            | Feature::TermIds.bit()
-            | Feature::LeaderPlacement.bit();
-        let features = features | (superblock.features & in_use);
-        shard
-            .require_controller()?
-            .commit(&Command::FinalizeFeatures { features: Feature::Cluster.bit() | features })
-            .await?;
-        if was_empty {
-            drop(backend.spawn(finalize_when_grown(
-                backend.clone(),
-                peers.roster().clone(),
-                Rc::downgrade(shard),
-            )));
-        }
-        return Ok(());
+        let init = Init::fresh(directory_id, directory_id, shards, Level::NEWEST.features(), now);
+        let controller = shard.require_controller()?;
+        controller.commit(&Command::Init(init)).await?;
+        let features = Feature::Cluster.bit() | Level::of(superblock.features).features();
+        return controller.commit(&Command::FinalizeFeatures { features }).await.map(drop);
     }
     let identified = cluster::identify_members(backend, cluster, peers.roster()).await?;
     // A node that already votes must not have been replaced by another directory with the same id.
@@ -340,7 +319,8 @@ async fn propose_bootstrap<B: IoBackend>(
     }
     let others = identified.into_iter().map(|(node, (_, identity))| (node, identity));
     let all: BTreeMap<NodeId, _> = others.chain([(shard.node(), peers.roster().me())]).collect();
-    let is_one_release = all.values().all(|identity| identity.features_known == FEATURES_KNOWN);
+    let level =
+        all.values().map(|identity| Level::of(identity.features_known)).fold(Level::NEWEST, Level::min);
     let members = all.into_iter().map(|(id, identity)| Member {
         id,
         directory: identity.directory,
@@ -348,34 +328,6 @@ async fn propose_bootstrap<B: IoBackend>(
         batch_bytes_max: identity.batch_bytes_max,
     });
     let mut init = Init::cluster(superblock.cluster_id, members.collect(), now);
-    if is_one_release {
-        // Finalizing a feature later needs every node, and a new cluster has no release to go back to.
-        init.features |= FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
-    }
+    init.features |= level.features();
     shard.require_controller()?.commit(&Command::Init(init)).await.map(|_| ())
-}
-
-/// Turns on all features of a cluster that this node started with an empty directory, once it has three
-/// nodes. Does nothing if a node of another release joins before that.
-async fn finalize_when_grown<B: IoBackend>(backend: B, roster: Rc<Roster>, shard: Weak<Shard<B>>) {
-    while let Some(shard) = shard.upgrade() {
-        let view = shard.view();
-        let mut others = view.nodes().iter().filter(|node| node.id != shard.node());
-        let is_mixed =
-            others.any(|node| roster.features_of(node.id).is_some_and(|known| known != FEATURES_KNOWN));
-        if is_mixed || shard.unfinalized().next().is_none() {
-            return;
-        }
-        let known = view.nodes().iter().filter(|node| roster.features_of(node.id).is_some());
-        if known.filter(|node| node.id != shard.node()).count() + 1 >= FAILOVER_REPLICAS {
-            let features = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
-            // The controller may be another node by now.
-            if let Some(controller) = shard.controller() {
-                let _ = controller.proposals().try_push(Command::FinalizeFeatures { features });
-            }
-            return;
-        }
-        drop(shard);
-        backend.sleep(RETRY_INTERVAL).await;
-    }
 }

@@ -16,7 +16,7 @@ use evidence::RunningProcess;
 use flumen_engine::Shard;
 use flumen_io::local::{Notify, select2, timeout};
 use flumen_io::{IoBackend, Mono};
-use flumen_log::superblock::{Feature, Superblock};
+use flumen_log::superblock::Superblock;
 use flumen_model::{Lsn, NodeId, Result, ShardId};
 use flumen_peers::Roster;
 use positions::{Gap, Position, PositionExchange};
@@ -44,12 +44,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A process that was seen longer ago may have stopped.
 const RUNNING_WITHIN: Duration = Duration::from_millis(700);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Whether a node that knows these features exchanges positions. The exchange has no bit of its own: it was
-/// released together with `FinishedJobs`.
-fn exchanges_positions(features_known: u64) -> bool {
-    Feature::FinishedJobs.is_in(features_known)
-}
 
 /// What a shard's core and the check tell each other about the shard's journal.
 #[derive(Default)]
@@ -320,8 +314,7 @@ impl<B: IoBackend> OldCopyCheck<B> {
 
         if !self.is_confirmed() {
             // The wait is bounded, because a node must also start while all others are offline.
-            let mut features = roster.peers().into_iter().filter_map(|node| roster.features_of(node));
-            let has_contact = features.any(exchanges_positions);
+            let has_contact = roster.peers().into_iter().any(|node| roster.features_of(node).is_some());
             let wait_max =
                 if has_contact || self.has_join() { CONFIRMATION_TIMEOUT } else { CONTACT_TIMEOUT };
             if now < began.plus(wait_max) {
@@ -484,22 +477,5 @@ impl<B: IoBackend> OldCopyCheck<B> {
                 saved = next;
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::exchanges_positions;
-    use flumen_log::superblock::FEATURES_KNOWN;
-
-    #[test]
-    fn a_start_waits_for_the_confirmation_of_every_release_from_0_1_3_on() {
-        let release_0_1_2 = (1 << 24) - 1;
-        let release_0_1_3 = (1 << 30) - 1;
-        let later_release = FEATURES_KNOWN | 1 << 62;
-        assert!(!exchanges_positions(release_0_1_2));
-        assert!(exchanges_positions(release_0_1_3));
-        assert!(exchanges_positions(FEATURES_KNOWN));
-        assert!(exchanges_positions(later_release));
     }
 }

@@ -7,7 +7,7 @@ use flumen_engine::Shard;
 use flumen_engine::metadata::{Command, DriveChange, ShardsChange};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_log::superblock::{Feature, Superblock};
+use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, Result, ShardId};
 use flumen_rpc::{ChangeMetadata, DriveReport, Router};
 use std::rc::Rc;
@@ -29,7 +29,6 @@ impl<B: IoBackend> ShardReporter<B> {
         superblock: &Superblock,
         shard: &Rc<Shard<B>>,
         router: &Rc<Router<B>>,
-        is_new: bool,
     ) {
         let reporter = ShardReporter {
             context: context.clone(),
@@ -37,24 +36,8 @@ impl<B: IoBackend> ShardReporter<B> {
             shard: shard.clone(),
             router: router.clone(),
         };
-        if is_new {
-            reporter.allow_drive_failures().await;
-        }
         let first = timeout(router.backend(), INTERVAL, reporter.report()).await;
         drop(router.backend().spawn(reporter.run(matches!(first, Ok(Ok(()))))));
-    }
-
-    /// Lets a new cluster of one node survive the failure of a drive. No upgrade is under way that could forbid
-    /// that, and after the failure the node could not start to finalize it.
-    async fn allow_drive_failures(&self) {
-        let is_founder = self.context.config.cluster.as_ref().is_some_and(|cluster| cluster.join.is_empty())
-            && self.shard.view().nodes().len() == 1;
-        let has_several_drives = self.superblock.layout.directories() > 1;
-        if let Some(controller) = self.shard.controller().filter(|_| is_founder && has_several_drives)
-            && let Err(error) = controller.enable_feature(Feature::DriveFailures).await
-        {
-            tracing::warn!(%error, "failed to let this node run without a failed drive; run `flumen cluster finalize`");
-        }
     }
 
     async fn run(self, mut is_current: bool) {
@@ -90,8 +73,7 @@ impl<B: IoBackend> ShardReporter<B> {
         let node = self.shard.node();
         let state = records.state(index);
         let shards = Vec::from_iter(self.superblock.shards_in(index));
-        // A standalone node keeps its format until a drive is replaced. Its failed shards count as low on
-        // space.
+        // Until a drive is replaced, the failed shards of a standalone node only count as low on space.
         let is_needed = view.is_cluster() || state.generation > 0;
         if !is_needed || shards.iter().all(|shard| view.drive((node, *shard)) == state) {
             return Ok(());

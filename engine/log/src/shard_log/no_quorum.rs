@@ -53,7 +53,8 @@ impl<B: IoBackend> ShardLog<B> {
         let payloads = uncommitted.iter().map(|entry| entry.data.len()).chain([last_part, 0, 0]);
         let bytes = payloads.map(frame_bytes).sum::<usize>();
         if bytes > self.journal.append_bytes_max() {
-            return self.enable_large_appends(log, bytes).await;
+            self.enable_large_appends(log, bytes);
+            return Ok(());
         }
         state.hard_state = log.state().hard_state;
         let write = Write { hard_state: Some(state.hard_state), entries: uncommitted, ..Write::default() };
@@ -75,9 +76,8 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Allows large appends for the next attempt, unless `bytes` exceeds even their limit.
-    async fn enable_large_appends(&self, log: &RaftGroupLog<B>, bytes: usize) -> Result<()> {
+    fn enable_large_appends(&self, log: &RaftGroupLog<B>, bytes: usize) {
         if !self.journal.allows_large_appends() && bytes <= append_bytes_max(self.spec.journal_file_bytes) {
-            self.enable_feature(Feature::LargeBatches).await?;
             self.journal.allow_large_appends();
         } else {
             partition_event!(
@@ -88,6 +88,5 @@ impl<B: IoBackend> ShardLog<B> {
                  freed until a majority of its replicas is back"
             );
         }
-        Ok(())
     }
 }

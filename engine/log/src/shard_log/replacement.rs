@@ -9,7 +9,6 @@ use super::space::ReserveLoan;
 use super::{LogEvents, RollLimits, ShardLog};
 use crate::raft_group_log::RaftGroupLog;
 use crate::segment::{Cleaning, Origin, SegmentInfo, Segments};
-use crate::superblock::Feature;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
@@ -102,7 +101,6 @@ impl<B: IoBackend> ShardLog<B> {
     /// # Errors
     /// An I/O error.
     pub async fn raise_tombstone_horizon(&self, log: &Rc<RaftGroupLog<B>>, to: Offset) -> Result<Offset> {
-        self.enable_compaction().await?;
         if log.is_complete() {
             segments_of(log).compaction().raise_horizon(to);
         }
@@ -119,7 +117,6 @@ impl<B: IoBackend> ShardLog<B> {
         segment: &SegmentInfo,
         cleaning: Cleaning,
     ) -> Result<()> {
-        self.enable_compaction().await?;
         let log_start =
             check_origin(log, (segment.base_offset, segment.end_offset), Origin::Cleaner(cleaning))?;
         segments_of(log).compaction().mark_cleaned(segment, cleaning, log_start)
@@ -136,7 +133,6 @@ impl<B: IoBackend> ShardLog<B> {
         from: Offset,
         roll: RollLimits,
     ) -> Result<Replacement<B>> {
-        self.enable_compaction().await?;
         let output = segments_of(log).compaction().begin_replacement(&self.backend).await?;
         Ok(Replacement { log: log.clone(), output, from, roll, loan: None })
     }
@@ -223,13 +219,5 @@ impl<B: IoBackend> ShardLog<B> {
             }
         }
         Ok(None)
-    }
-
-    async fn enable_compaction(&self) -> Result<()> {
-        if !self.has_compaction.get() {
-            self.enable_feature(Feature::Compaction).await?;
-            self.has_compaction.set(true);
-        }
-        Ok(())
     }
 }

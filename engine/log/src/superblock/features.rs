@@ -1,10 +1,10 @@
-//! Format features. A data directory enables one only when it is first needed, so that older versions can
-//! open the directory until then. Anything that older versions cannot read must be behind a feature.
+//! Updates of a running node's superblock, above all of its feature bits. They store the release level, and must
+//! be durable before anything is written that an earlier release cannot read.
 
 use super::{COPIES, Superblock};
 use crate::shard_log::ShardLog;
 use flumen_io::{IoBackend, Lock};
-use flumen_model::node::features::Feature;
+use flumen_model::node::features::{Feature, Level};
 use flumen_model::{Code, Error, Result};
 use flumen_replication::TermIds;
 use std::io::ErrorKind;
@@ -26,27 +26,19 @@ pub(super) async fn lock_for_update<B: IoBackend>(backend: &B, dir: &Path) -> Re
 }
 
 impl Superblock {
-    /// Enables a feature in a running node's data directory. Both copies are durable when this returns, so an
-    /// older version never mistakes later writes for corruption. It is idempotent, and any core may call it.
+    /// Sets feature bits in a running node's data directory. Both copies are durable when this returns, so an
+    /// earlier release never mistakes later writes for corruption. It is idempotent, and any core may call it.
     ///
     /// # Errors
-    /// An I/O error. Existing data is intact, but nothing that needs the feature may be written.
-    pub async fn enable_feature<B: IoBackend>(backend: &B, dir: &Path, feature: Feature) -> Result<()> {
-        Superblock::enable_features(backend, dir, &[feature]).await
-    }
-
-    async fn enable_features<B: IoBackend>(backend: &B, dir: &Path, features: &[Feature]) -> Result<()> {
+    /// An I/O error. Existing data is intact, but nothing that needs the features may be written.
+    pub async fn enable_features<B: IoBackend>(backend: &B, dir: &Path, features: u64) -> Result<()> {
         let updated = Superblock::update(backend, dir, |block| {
-            features.iter().for_each(|feature| block.features |= feature.bit());
+            block.features |= features;
             Ok(())
         });
-        if updated.await? {
-            let feature = match features {
-                [only] => only.description(),
-                _ => "the cluster's features",
-            };
-            tracing::info!(dir = %dir.display(), feature,
-                "upgraded the on-disk format; older versions of Flumen can no longer open this directory");
+        if updated.await? && Level::OLDEST.is_in(features) {
+            tracing::info!(dir = %dir.display(), release_level = %Level::of(features),
+                "upgraded the on-disk format; releases before that level can no longer open this directory");
         }
         Ok(())
     }
@@ -101,9 +93,9 @@ impl<B: IoBackend> ShardLog<B> {
     /// Enables a feature in the node's data directory.
     ///
     /// # Errors
-    /// As [`Superblock::enable_feature`].
+    /// As [`Superblock::enable_features`].
     pub async fn enable_feature(&self, feature: Feature) -> Result<()> {
-        self.enable_features(&[feature]).await
+        self.enable_features(feature.bit()).await
     }
 
     /// Whether leaders give their terms ids.
@@ -114,7 +106,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// Enables the feature that a checkpoint with these ids needs. A snapshot may precede the metadata that does.
     ///
     /// # Errors
-    /// As [`Superblock::enable_feature`].
+    /// As [`Superblock::enable_features`].
     pub async fn enable_term_ids_of(&self, ids: &TermIds) -> Result<()> {
         match ids.is_empty() || self.has_term_ids() {
             true => Ok(()),
@@ -125,12 +117,12 @@ impl<B: IoBackend> ShardLog<B> {
     /// Enables several features in one update.
     ///
     /// # Errors
-    /// As [`Superblock::enable_feature`].
-    pub async fn enable_features(&self, features: &[Feature]) -> Result<()> {
+    /// As [`Superblock::enable_features`].
+    pub async fn enable_features(&self, features: u64) -> Result<()> {
         Superblock::enable_features(&self.backend, &self.spec.superblock_dir, features).await?;
-        self.is_member.set(self.is_member.get() || features.contains(&Feature::Cluster));
-        self.has_term_ids.set(self.has_term_ids.get() || features.contains(&Feature::TermIds));
-        if features.contains(&Feature::JournalBypass) {
+        self.is_member.set(self.is_member.get() || Feature::Cluster.is_in(features));
+        self.has_term_ids.set(self.has_term_ids.get() || Feature::TermIds.is_in(features));
+        if Feature::JournalBypass.is_in(features) {
             self.enable_bypass();
         }
         Ok(())

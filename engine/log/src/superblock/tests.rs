@@ -243,14 +243,12 @@ fn a_feature_is_written_to_both_copies_exactly_once() {
     let main = |backend: MemBackend| async move {
         let dir = Path::new(DIR);
         for _ in 0..3 {
-            Superblock::enable_feature(&backend, dir, Feature::LargeBatches)
-                .await
-                .expect("the disk is healthy");
+            Superblock::enable_features(&backend, dir, 1).await.expect("the disk is healthy");
         }
     };
     on(MemMachine::new(world.clone(), 1), main).expect("it ends");
     world.crash(1);
-    assert_eq!(features(&world), [Feature::LargeBatches.bit(); 2]);
+    assert_eq!(features(&world), [1, 1]);
     let block = loaded(&world).expect("readable").expect("formatted");
     assert_eq!((block.sequence, block.directory_id), (5, sample().directory_id), "one write of each copy");
 }
@@ -262,7 +260,7 @@ fn cores_can_enable_a_feature_concurrently() {
         let (tx, rx) = mpsc::channel();
         let main = move |tx: mpsc::Sender<()>| {
             move |backend: MemBackend| async move {
-                let taken = Superblock::enable_feature(&backend, Path::new(DIR), Feature::LargeBatches).await;
+                let taken = Superblock::enable_features(&backend, Path::new(DIR), 1).await;
                 taken.expect("the disk is healthy");
                 tx.send(()).expect("the test waits");
             }
@@ -282,9 +280,7 @@ fn enabling_a_feature_can_be_repeated_after_a_crash() {
     for seed in 0..200 {
         let world = stored(seed % 5);
         let take_on = |backend: MemBackend| async move {
-            Superblock::enable_feature(&backend, Path::new(DIR), Feature::LargeBatches)
-                .await
-                .expect("the disk is healthy");
+            Superblock::enable_features(&backend, Path::new(DIR), 1).await.expect("the disk is healthy");
         };
         let machine = MemMachine::new(world.clone(), seed).stop_after(Duration::from_micros(seed * 4));
         let finished = on(machine, take_on).is_some();

@@ -1,128 +1,110 @@
-//! The table of format features. The superblock, the metadata and the peer handshake store sets of them as
-//! bits. The native protocol negotiates other bits, in `flumen-wire`.
+//! Release levels, and the feature bits that store them in the superblock, the metadata and the peer handshake.
+//! The native protocol negotiates other bits, in `flumen-wire`.
 
-/// Who decides that a feature is used.
-#[derive(Clone, Copy)]
-enum Scope {
-    /// Each data directory: every release with clusters reads the feature, or no other node sees it.
-    Directory,
-    /// The cluster finalizes it once all nodes know it, and then each directory enables it.
-    Cluster,
+use std::fmt;
+
+/// The newest release whose formats a node may write and send, like Kafka's `metadata.version`. It only rises.
+/// Each level has one bit of its own and all bits of the lower ones, so that earlier releases refuse it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u64)]
+pub enum Level {
+    /// Release 0.1.4, with all of its features.
+    V0_1_4 = Feature::TermIds.bit(),
+    /// Release 0.2.0.
+    V0_2_0 = 1 << 31,
 }
 
-macro_rules! features {
-    ($($(#[$doc:meta])* $name:ident = $bit:literal, $scope:ident, $description:literal;)*) => {
-        /// An extension of the original format. Its bit is never reused.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[repr(u64)]
-        pub enum Feature {
-            $($(#[$doc])* $name = $bit,)*
-        }
+impl Level {
+    /// The level that every peer supports, and that a node enables unasked.
+    pub const OLDEST: Level = Level::V0_1_4;
+    /// The level of this release.
+    pub const NEWEST: Level = Level::V0_2_0;
 
-        impl Feature {
-            const ALL: &[Feature] = &[$(Feature::$name),*];
+    /// The level of a set of bits. A set of an earlier release is about to get the oldest one.
+    pub const fn of(features: u64) -> Level {
+        if Level::V0_2_0.is_in(features) { Level::V0_2_0 } else { Level::OLDEST }
+    }
 
-            /// A human-readable name.
-            pub fn description(self) -> &'static str {
-                match self {
-                    $(Feature::$name => $description,)*
-                }
-            }
-        }
+    /// The bits of this level in the metadata.
+    pub const fn features(self) -> u64 {
+        ((self as u64) * 2 - 1) & !FEATURES_OF_MEMBERS
+    }
 
-        /// The bits that this build knows.
-        pub const FEATURES_KNOWN: u64 = $($bit)|*;
-        /// The bits that nodes need not negotiate.
-        pub const FEATURES_OF_MEMBERS: u64 =
-            $(if matches!(Scope::$scope, Scope::Directory) { $bit } else { 0 })|*;
-        const _: () = assert!($(u64::is_power_of_two($bit))&&*, "a feature has one bit");
-    };
+    /// The bits of this level in a data directory.
+    pub const fn directory_features(self) -> u64 {
+        self.features() | FEATURES_OF_DIRECTORIES
+    }
+
+    /// Whether a set has all bits of this level.
+    pub const fn is_in(self, features: u64) -> bool {
+        self.features() & !features == 0
+    }
 }
 
-features! {
-    /// Record batches over [`ORDINARY_BATCH_BYTES_MAX`](crate::node::limits::ORDINARY_BATCH_BYTES_MAX).
-    LargeBatches = 1, Directory, "record batches over 4 MiB";
-    /// Topic settings that are stored as text: lists, which the original format cannot represent.
-    SettingsAsText = 2, Directory, "topic settings that are lists";
-    /// Data that only a cluster member writes: its identity, and log resets for snapshot installs.
-    Cluster = 4, Directory, "cluster membership";
-    /// Queue topics.
-    Queues = 8, Cluster, "queues";
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Level::V0_1_4 => "0.1.4",
+            Level::V0_2_0 => "0.2.0",
+        })
+    }
+}
+
+/// The bits that this build knows.
+pub const FEATURES_KNOWN: u64 = Level::NEWEST.features() | FEATURES_OF_MEMBERS;
+/// The bits that only a data directory has: large batches, settings as text, and journal bypass.
+pub const FEATURES_OF_DIRECTORIES: u64 = 1 | 2 | Feature::JournalBypass.bit();
+/// The bits that nodes do not negotiate.
+pub const FEATURES_OF_MEMBERS: u64 = FEATURES_OF_DIRECTORIES | Feature::Cluster.bit();
+
+/// A bit that releases up to 0.1.4 enabled separately, and that stored data may therefore lack. The list is
+/// closed: a new format belongs to a [`Level`]. `engine/log/FORMAT.md` also has the bits that no code tests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u64)]
+pub enum Feature {
+    /// Data that only a cluster member writes: its identity, and log resets for snapshot installs. It is part
+    /// of no level.
+    Cluster = 1 << 2,
     /// Kafka's share groups.
-    ShareGroups = 16, Cluster, "share groups";
-    /// Delayed queues.
-    Delays = 32, Cluster, "delayed queues";
-    /// Replacement of corrupt replicas.
-    ReplicaReplacement = 64, Cluster, "replica replacement";
+    ShareGroups = 1 << 4,
     /// Nodes that join and leave, and replica reassignment.
-    Reassignments = 128, Cluster, "replica reassignment";
-    /// Large batches that bypass the journal. It is local to each directory, and does not affect the wire
-    /// protocols.
-    JournalBypass = 256, Directory, "journal bypass";
-    /// The topic setting `compression.validation.enable`.
-    CompressionValidation = 512, Cluster, "the topic setting compression.validation.enable";
+    Reassignments = 1 << 7,
+    /// Large batches that bypass the journal.
+    JournalBypass = 1 << 8,
     /// Settings of consumer groups.
-    GroupSettings = 1024, Cluster, "consumer group settings";
+    GroupSettings = 1 << 10,
     /// Users, ACLs, quotas and the security mode in the metadata.
-    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
-    Security = 2048, Cluster, "users and ACLs";
-    /// Compacted topics, their compaction orders and their replaced segments.
-    Compaction = 4096, Cluster, "compacted topics";
+    Security = 1 << 11,
     /// Transactional ids, open transactions and their markers.
-    Transactions = 8192, Cluster, "transactions";
+    Transactions = 1 << 13,
     /// Overrides of live settings in the metadata.
-    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
-    LiveSettings = 16384, Cluster, "live settings";
-    /// Several data directories, and shards that were added later. A directory enables it when it gets
-    /// either, and a cluster finalizes it before its metadata records either.
-    ShardLayout = 32768, Cluster, "added shards and data directories";
-    /// Topics with `durability=replicated-memory`, and the receipts between their replicas.
-    ReplicatedMemory = 65536, Cluster, "durability=replicated-memory";
+    LiveSettings = 1 << 14,
+    /// Several data directories, and shards that were added later.
+    ShardLayout = 1 << 15,
     /// Quotas in security tables that were never initialized.
-    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
-    QuotasWithoutSecurity = 131072, Cluster, "quotas without security";
-    /// Preferred racks, maintenance mode and fetching from followers, which work only if all nodes follow
-    /// them.
-    LeaderPlacement = 262144, Cluster, "leader racks, maintenance and follower fetching";
-    /// Partitions with more than three replicas, and five metadata voters.
-    FiveReplicas = 524288, Cluster, "five replicas";
+    QuotasWithoutSecurity = 1 << 17,
     /// Failed and replaced drives in the metadata.
-    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
-    DriveFailures = 1048576, Cluster, "failed and replaced drives";
+    DriveFailures = 1 << 20,
     /// Mirrors in the metadata, and their commands in the logs of partitions.
-    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
-    Mirroring = 2097152, Cluster, "mirrors";
+    Mirroring = 1 << 21,
     /// An object store in the metadata, tiered topics, and their commands in the logs of partitions.
-    ///
-    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
-    Tiering = 4194304, Cluster, "tiered storage";
-    /// The topic settings `queue.order` and `queue.schedule.enable`, which an older leader would ignore.
-    JobOrder = 8388608, Cluster, "ordered queues and scheduled jobs";
+    Tiering = 1 << 22,
     /// New sole replicas avoid the nodes in maintenance. All nodes must compute the same placement.
-    MaintenancePlacement = 16777216, Cluster, "placement around nodes in maintenance";
+    MaintenancePlacement = 1 << 24,
     /// The claim on the object store, by which a cluster tells itself from its copies.
-    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
-    StoreClaims = 33554432, Cluster, "the claim on the object store";
+    StoreClaims = 1 << 25,
     /// The replicas of a new partition get the same shard number. All nodes must compute the same placement.
-    AlignedShards = 67108864, Cluster, "placement on aligned shards";
+    AlignedShards = 1 << 26,
     /// The options of mirrors in the metadata, and what a mirrored partition has stored about its source.
-    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
-    MirrorOptions = 134217728, Cluster, "the options and the source's state of mirrors";
+    MirrorOptions = 1 << 27,
     /// The locks of ordered queues in the logs of partitions.
-    /// Its first use finalizes it on a standalone node too, for the cluster that may grow from that node.
-    QueueLocks = 268435456, Cluster, "replicated locks of ordered queues";
+    QueueLocks = 1 << 28,
     /// Queues without the finished jobs between their unfinished ones, and a mirror's copy of which jobs are
-    /// finished. Its first use finalizes it on a standalone node too, for the cluster that may grow from that
-    /// node.
-    FinishedJobs = 536870912, Cluster, "the removal and mirroring of finished jobs";
+    /// finished.
+    FinishedJobs = 1 << 29,
     /// The random ids of leaders' terms in all Raft logs, by which replicas and backups compare their histories.
-    /// A standalone directory has it from its creation, or from `flumen finalize`.
-    TermIds = 1073741824, Cluster, "term ids";
+    TermIds = 1 << 30,
 }
-
-/// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without
-/// [`Feature::JournalBypass`], so every directory enables that too.
-pub const FEATURES_BEFORE_JOURNAL_BYPASS: u64 = (Feature::JournalBypass.bit() - 1) & !FEATURES_OF_MEMBERS;
 
 impl Feature {
     /// The set of only this feature.
@@ -134,9 +116,18 @@ impl Feature {
     pub const fn is_in(self, bits: u64) -> bool {
         bits & self.bit() != 0
     }
+}
 
-    /// The features in `bits` that a cluster finalizes and that this build knows.
-    pub fn finalized(bits: u64) -> impl Iterator<Item = Feature> {
-        Feature::ALL.iter().copied().filter(move |feature| feature.is_in(bits & !FEATURES_OF_MEMBERS))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_level_has_exactly_the_bits_of_its_release_and_the_next_has_one_more() {
+        assert_eq!(Level::V0_1_4.directory_features() | Feature::Cluster.bit(), 0x7fff_ffff);
+        assert_eq!([Level::V0_1_4, Level::V0_2_0].map(Level::features), [0x7fff_fef8, 0xffff_fef8]);
+        let sets = [0, 0x3fff_ffff, 0x7fff_ffff, 0xffff_fef8];
+        assert_eq!(sets.map(|set| Level::OLDEST.is_in(set)), [false, false, true, true]);
+        assert_eq!(sets.map(|set| Level::of(set) > Level::V0_1_4), [false, false, false, true]);
     }
 }

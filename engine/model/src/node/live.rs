@@ -2,7 +2,6 @@
 //! for the cluster, which overrides the node's own configuration.
 
 use super::address_limits::AddressLimits;
-use super::features::Feature;
 use super::limits::{FAILOVER_REPLICAS, Limits};
 use super::racks;
 use crate::{Code, Error, Result, units};
@@ -145,8 +144,6 @@ pub struct LiveSetting {
     pub can_delete: bool,
     /// Where it can be set.
     pub scope: LiveScope,
-    /// The feature that all nodes need before it is set.
-    pub feature: Feature,
     zero_is_off: bool,
     get: fn(&NodeSettings) -> String,
     set: fn(&mut NodeSettings, &str) -> bool,
@@ -160,7 +157,6 @@ macro_rules! live {
             value_type: $value_type,
             can_delete: false,
             scope: LiveScope::Anywhere,
-            feature: Feature::LiveSettings,
             zero_is_off: false,
             get: |settings| settings.$($field).+.to_string(),
             set: |settings, text| text.parse().map(|value| settings.$($field).+ = value).is_ok(),
@@ -197,20 +193,14 @@ pub static LIVE_SETTINGS: [LiveSetting; 25] = [
     live!(mirror_bytes_per_second_max, RATE).or_off(),
     live!(mirror_backlog_bytes_per_second, RATE).or_off(),
     live!(slow_drive_ms_min, LiveType::Millis(1)).or_off(),
-    live!(DEFAULT_LEADER_RACKS, LiveType::Racks, stored.leader_racks)
-        .stored(LiveScope::Cluster, Feature::LeaderPlacement),
-    live!(FOLLOWER_FETCH, LiveType::Switch, stored.follower_fetch)
-        .stored(LiveScope::Cluster, Feature::LeaderPlacement),
-    live!(METADATA_VOTERS, LiveType::Voters, stored.metadata_voters)
-        .stored(LiveScope::Cluster, Feature::FiveReplicas),
+    live!(DEFAULT_LEADER_RACKS, LiveType::Racks, stored.leader_racks).stored(LiveScope::Cluster),
+    live!(FOLLOWER_FETCH, LiveType::Switch, stored.follower_fetch).stored(LiveScope::Cluster),
+    live!(METADATA_VOTERS, LiveType::Voters, stored.metadata_voters).stored(LiveScope::Cluster),
     live!("client_failover", LiveType::Choice(&ClientFailover::NAMES), stored.client_failover)
-        .stored(LiveScope::Cluster, Feature::TermIds),
-    live!("reserve_all_fetches", LiveType::Switch, stored.reserve_all_fetches)
-        .stored(LiveScope::Cluster, Feature::TermIds),
-    live!(KEEP_RESTORED_RECORDS, LiveType::Switch, stored.keep_restored_records)
-        .stored(LiveScope::Cluster, Feature::LiveSettings),
-    live!(MAINTENANCE, LiveType::Switch, stored.maintenance)
-        .stored(LiveScope::Node, Feature::LeaderPlacement),
+        .stored(LiveScope::Cluster),
+    live!("reserve_all_fetches", LiveType::Switch, stored.reserve_all_fetches).stored(LiveScope::Cluster),
+    live!(KEEP_RESTORED_RECORDS, LiveType::Switch, stored.keep_restored_records).stored(LiveScope::Cluster),
+    live!(MAINTENANCE, LiveType::Switch, stored.maintenance).stored(LiveScope::Node),
 ];
 
 impl LiveSetting {
@@ -218,8 +208,8 @@ impl LiveSetting {
         LiveSetting { zero_is_off: true, ..self }
     }
 
-    const fn stored(self, scope: LiveScope, feature: Feature) -> LiveSetting {
-        LiveSetting { scope, feature, ..self }
+    const fn stored(self, scope: LiveScope) -> LiveSetting {
+        LiveSetting { scope, ..self }
     }
 
     const fn in_kafka(self, kafka_name: &'static str) -> LiveSetting {

@@ -231,11 +231,6 @@ impl TopicSettings {
         self.value(Key::Queue, None) == 1
     }
 
-    /// Whether any queue setting is set. Releases without queues cannot read these.
-    pub fn is_of_queues(&self) -> bool {
-        self.set[Key::Queue as usize..=Key::DelayMs as usize].iter().any(Option::is_some)
-    }
-
     /// `queue.deliveries.max`: the delivery attempts after which a record goes to the dead-letter topic.
     pub fn deliveries_max(&self) -> u8 {
         u8::try_from(self.value(Key::DeliveriesMax, None)).unwrap_or(u8::MAX)
@@ -254,11 +249,6 @@ impl TopicSettings {
     /// `queue.delay.ms`: how long after its timestamp a record can first be acquired.
     pub fn delay_ms(&self) -> u64 {
         self.value(Key::DelayMs, None) as u64
-    }
-
-    /// Whether `queue.delay.ms` is set, which the first release with queues cannot read.
-    pub fn names_delay(&self) -> bool {
-        self.set[Key::DelayMs as usize].is_some()
     }
 
     /// Whether this is a queue with `queue.order=key`.
@@ -289,7 +279,7 @@ impl TopicSettings {
         !self.is_queue() && (self.names_key_order() || self.set[Key::QueueSchedule as usize] == Some(1))
     }
 
-    /// Whether `queue.order` or `queue.schedule.enable` is set, which release 0.1.1 cannot read.
+    /// Whether `queue.order` or `queue.schedule.enable` is set, even to its default.
     pub fn names_job_order(&self) -> bool {
         self.set[Key::QueueOrder as usize..=Key::QueueSchedule as usize].iter().any(Option::is_some)
     }
@@ -298,11 +288,6 @@ impl TopicSettings {
     /// `compression.validation.enable`.
     pub fn validates_compression(&self) -> bool {
         self.value(Key::CompressionValidation, None) == 1
-    }
-
-    /// Whether `compression.validation.enable` is set, which release 0.1.0 cannot read.
-    pub fn names_compression_validation(&self) -> bool {
-        self.set[Key::CompressionValidation as usize].is_some()
     }
 
     /// `leader.racks`, if it is set.
@@ -364,11 +349,6 @@ impl TopicSettings {
         all.set.iter_mut().zip(self.set).for_each(|(value, own)| *value = own.or(*value));
         all.texts.extend(self.texts.iter().map(|(number, text)| (*number, text.clone())));
         all
-    }
-
-    /// Whether a value is set that requires version 2 of the stored format.
-    pub fn has_texts(&self) -> bool {
-        !self.texts.is_empty()
     }
 
     /// The keys and values that are set, in the order of [`SETTINGS`].

@@ -176,8 +176,7 @@ pub struct ClearOffsets {
     pub cleared: Vec<(TopicId, PartitionNumber)>,
 }
 
-/// Updates the settings of a consumer group, which need not exist. In a cluster, the sender must finalize the
-/// feature first.
+/// Updates the settings of a consumer group, which need not exist.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct AlterGroupSettings {
     /// The group's id.

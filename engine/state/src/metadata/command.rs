@@ -14,7 +14,6 @@ use super::topology::TopologyChange;
 use crate::security::{self, SecurityChange};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::features::Feature;
-use flumen_model::node::limits::{FAILOVER_REPLICAS, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, Error, NodeId, ProducerId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use flumen_replication::ReplicaId;
@@ -63,7 +62,7 @@ pub enum Command {
         /// The node's shard.
         shard: ShardId,
     },
-    /// Enables features permanently.
+    /// Sets feature bits permanently, which raises the release level.
     FinalizeFeatures {
         /// One bit per feature; bits that are already set stay set.
         features: u64,
@@ -172,14 +171,6 @@ impl AlterTopic {
         AlterTopic { topic, set, unset }
     }
 
-    /// Whether it allows batches over 4 MiB. Releases without support for those reject the whole change when
-    /// they decode it.
-    pub fn wants_large_batches(&self) -> bool {
-        let is_large =
-            |value: String| value.parse().is_ok_and(|bytes: usize| bytes > ORDINARY_BATCH_BYTES_MAX);
-        self.set.pairs().any(|(key, value)| key == "max.message.bytes" && is_large(value))
-    }
-
     /// Parses a change from key-value pairs. An empty value resets the key to its default.
     ///
     /// # Errors
@@ -239,37 +230,6 @@ impl Init {
 }
 
 impl Command {
-    /// The topic settings that the command sets.
-    pub fn settings(&self) -> Option<&TopicSettings> {
-        match self {
-            Command::CreateTopic(create) => Some(&create.settings),
-            Command::AlterTopic(alter) => Some(&alter.set),
-            Command::Mirror(change) => change.settings(),
-            Command::Tiering(TieringChange::Restore(create, ..)) => Some(&create.settings),
-            _ => None,
-        }
-    }
-
-    /// Whether it needs [`Feature::FiveReplicas`]. An earlier release would reject it, and so diverge.
-    pub fn has_over_three_replicas(&self) -> bool {
-        match self {
-            Command::CreateTopic(CreateTopic { replication, .. })
-            | Command::Topology(TopologyChange::SetReplication(_, replication)) => {
-                replication.is_above_three()
-            }
-            Command::Mirror(change) => match &**change {
-                MirrorChange::CreateTopic(create, _) => create.replication.is_above_three(),
-                _ => false,
-            },
-            Command::Tiering(TieringChange::Restore(create, ..)) => create.replication.is_above_three(),
-            Command::Topology(TopologyChange::SetVoters(voters)) => voters.len() > FAILOVER_REPLICAS,
-            Command::Topology(TopologyChange::Assign(all)) => {
-                all.iter().any(|(_, one)| one.places.len() > FAILOVER_REPLICAS)
-            }
-            _ => false,
-        }
-    }
-
     /// Encodes the command.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);

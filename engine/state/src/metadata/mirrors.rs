@@ -140,16 +140,6 @@ pub enum MirrorChange {
     Entries(MirrorId, Vec<u64>, Vec<u64>),
 }
 
-impl MirrorChange {
-    pub(super) fn settings(&self) -> Option<&TopicSettings> {
-        match self {
-            MirrorChange::CreateTopic(CreateTopic { settings, .. }, _)
-            | MirrorChange::Link(_, _, settings) => Some(settings),
-            _ => None,
-        }
-    }
-}
-
 impl Topic {
     /// Its link, unless it is promoted.
     pub fn active_link(&self) -> Option<&MirrorLink> {

@@ -6,7 +6,6 @@ use super::node::{Member, Node};
 use super::topic::{InitialReplicas, Partition, Replica, Topic};
 use super::view::{ClusterIdentity, Tables};
 use super::{Metadata, MetadataView, ReplicationFactor};
-use flumen_model::node::features::Feature;
 use flumen_model::node::limits::NAME_BYTES_MAX;
 use flumen_model::node::topic::TopicName;
 use flumen_model::{NodeId, ShardId, TopicId};
@@ -18,12 +17,6 @@ use uuid::Uuid;
 /// The copy skips this many producer ids, because the original keeps issuing ids to producers that may later
 /// connect to the copy.
 const PRODUCER_IDS_SKIPPED: i64 = 1 << 40;
-
-/// The features that a backup has only while one of its topics needs them.
-const FEATURES_OF_TOPICS: u64 = Feature::Mirroring.bit()
-    | Feature::MirrorOptions.bit()
-    | Feature::QueueLocks.bit()
-    | Feature::FinishedJobs.bit();
 
 impl Metadata {
     /// Converts the metadata for a standalone data directory. A Raft group gets the same shard and replica id
@@ -46,34 +39,18 @@ impl Metadata {
                 shards,
                 batch_bytes_max: 0,
             })]),
-            features: self.tables.security.feature()
-                | if settings.is_empty() { 0 } else { Feature::LiveSettings.bit() },
+            // A release that can open the source can open its backup.
+            features: self.view().level().features(),
             settings: Arc::new(settings),
             security: self.tables.security.clone(),
             ..Tables::default()
         };
-        if !self.tables.mirrors.is_empty() || self.tables.topics.iter().any(|(_, topic)| topic.link.is_some())
-        {
-            // A restored node must not contact the source before its operator wants that.
-            let mut mirrors = Vec::clone(&self.tables.mirrors);
-            for mirror in mirrors.iter_mut().filter(|mirror| mirror.phase == MirrorPhase::Running) {
-                mirror.phase = MirrorPhase::Paused;
-            }
-            tables.mirrors = Arc::new(mirrors);
-            tables.features |=
-                Feature::Mirroring.bit() | (self.tables.features & Feature::MirrorOptions.bit());
+        // A restored node must not contact the source before its operator wants that.
+        let mut mirrors = Vec::clone(&self.tables.mirrors);
+        for mirror in mirrors.iter_mut().filter(|mirror| mirror.phase == MirrorPhase::Running) {
+            mirror.phase = MirrorPhase::Paused;
         }
-        if self.tables.topics.iter().any(|(_, topic)| topic.settings.names_key_order()) {
-            tables.features |= self.tables.features & Feature::QueueLocks.bit();
-        }
-        if self
-            .tables
-            .topics
-            .iter()
-            .any(|(_, topic)| topic.settings.names_job_order() || topic.link.is_some())
-        {
-            tables.features |= self.tables.features & Feature::FinishedJobs.bit();
-        }
+        tables.mirrors = Arc::new(mirrors);
         let place = |&Partition { number, raft_group, leader_epoch_base, .. }: &Partition| {
             let replica = Replica {
                 id: ReplicaId(raft_group.0),
@@ -119,7 +96,6 @@ impl Metadata {
             let link = topic.link.clone().filter(|_| topic.active_link().is_none());
             topic.partitions.iter().for_each(|partition| self.loads.add(partition));
             tables.put(Arc::new(Topic { name: name.clone(), link, ..Topic::clone(topic) }));
-            tables.features |= earlier.features() & FEATURES_OF_TOPICS;
             kept.insert(topic.id, name);
         }
         kept

@@ -27,7 +27,7 @@ impl MetadataView {
         self.tables.tiering.as_deref()
     }
 
-    /// The claim on the store. A cluster that was upgraded from release 0.1.2 has none until it is finalized.
+    /// The claim on the store. Metadata of release 0.1.2 has none until its feature is enabled.
     pub fn store_claim(&self) -> Option<&StoreClaim> {
         self.tiering().filter(|_| Feature::StoreClaims.is_in(self.features())).map(|tiering| &tiering.claim)
     }

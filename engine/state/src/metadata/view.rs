@@ -9,7 +9,7 @@ use super::settings::SettingOverrides;
 use super::topic::{Partition, PartitionRef, Replica, ShardAddress, Tombstone, Topic};
 use super::{Mirror, Tiering};
 use crate::security::SecurityTables;
-use flumen_model::node::features::Feature;
+use flumen_model::node::features::{Feature, Level};
 use flumen_model::node::limits::{FAILOVER_REPLICAS, Limits, REPLICAS_MAX};
 use flumen_model::node::live::METADATA_VOTERS;
 use flumen_model::node::topic::TopicName;
@@ -124,7 +124,25 @@ impl MetadataView {
         self.tables.identity.as_ref()
     }
 
-    /// The finalized features, one bit each.
+    /// The release level. A format of a later release may be written and sent only at that release's level.
+    pub fn level(&self) -> Level {
+        Level::of(self.tables.features)
+    }
+
+    /// Checks a feature of the oldest level. A controller of 0.1.4 enables those only while all nodes are online.
+    ///
+    /// # Errors
+    /// `NotReady` until this view has the feature.
+    pub fn require(&self, feature: Feature) -> flumen_model::Result<()> {
+        let message = "the cluster has not enabled the features of 0.1.4 yet; start its offline nodes, or \
+                       upgrade its controller";
+        match feature.is_in(self.tables.features) {
+            true => Ok(()),
+            false => Err(flumen_model::Error::new(flumen_model::Code::NotReady, message)),
+        }
+    }
+
+    /// The feature bits, which store the release level.
     pub fn features(&self) -> u64 {
         self.tables.features
     }

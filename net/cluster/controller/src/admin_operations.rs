@@ -4,11 +4,11 @@
 use crate::ControllerService;
 use crate::reassignment_log::Initiator;
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
-use flumen_engine::PartitionName;
 use flumen_engine::metadata::{
     Assignment, Command, LeaderPolicy, Metadata, MetadataView, Node, NodeState, Partition, ReplicationFactor,
     ShardAddress, Topic, TopologyChange,
 };
+use flumen_engine::{Level, PartitionName};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress, Target};
 use flumen_model::node::limits::{FAILOVER_REPLICAS, REPLICAS_MAX};
@@ -36,7 +36,7 @@ impl<B: IoBackend> ControllerService<B> {
         }
         log_operation(&view, &operation);
         match operation {
-            AdminOperation::Finalize => self.controller()?.finalize_all().await?,
+            AdminOperation::Finalize => self.controller()?.finalize(Level::NEWEST.features()).await?,
             AdminOperation::Move(raft_group, to) => self
                 .clone()
                 .reassign(Reassign(vec![(raft_group, to)]))
@@ -52,16 +52,8 @@ impl<B: IoBackend> ControllerService<B> {
         self.progress().await
     }
 
-    /// Commits a command that needs the reassignment feature. The command is validated first, so a rejected
-    /// one enables no feature.
+    /// Commits a command that changes the nodes or the placement.
     pub(crate) async fn change_topology(&self, command: &Command) -> Result<()> {
-        self.controller()?.metadata.read(|metadata| metadata.validate_with_reassignments(command))??;
-        let replaces = matches!(
-            command,
-            Command::Topology(TopologyChange::Join(_))
-                | Command::SetNodeState { state: NodeState::Leaving | NodeState::Lost, .. }
-        );
-        self.controller()?.enable_reassignments(replaces).await?;
         let _uncommitted = self.uncommitted_changes.clone();
         self.controller()?.commit(command).await.map(drop)
     }
@@ -128,9 +120,6 @@ impl<B: IoBackend> ControllerService<B> {
     async fn progress(&self) -> Result<ReassignmentProgress> {
         let view = self.latest_metadata()?;
         let router = self.router()?;
-        if !view.has_reassignments() {
-            return Ok(ReassignmentProgress::default());
-        }
         for _ in 0..PROGRESS_POLLS_MAX {
             let view_now = self.latest_metadata()?;
             if let Some((_, progress)) =

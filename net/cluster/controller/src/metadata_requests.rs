@@ -67,10 +67,10 @@ impl<B: IoBackend> ControllerService<B> {
             }
             Command::DeleteTopic { topic } => self.controller()?.delete_topic_by_id(*topic).await,
             Command::Security(change) => self.controller()?.change_security(change.clone()).await.map(|_| ()),
-            Command::Settings(change) => self.controller()?.change_settings(change.clone()).await,
             Command::Shards(change) => self.controller()?.change_shards(change.clone()).await,
-            command @ Command::Tiering(_) => self.controller()?.commit_and_wait(command).await.map(drop),
-            Command::Drive(change) => self.controller()?.change_drive(change.clone()).await,
+            command @ (Command::Settings(_) | Command::Tiering(_) | Command::Drive(_)) => {
+                self.controller()?.commit_and_wait(command).await.map(drop)
+            }
             command => self.controller()?.commit(command).await.map(|_| ()),
         }
     }

@@ -124,8 +124,8 @@ async fn commit<B: IoBackend>(router: &Rc<Router<B>>, command: Command) -> Resul
 async fn mark_lost<B: IoBackend>(router: &Rc<Router<B>>, view: &MetadataView, lost: &[NodeId]) -> Result<()> {
     commit(router, Command::AllocateProducers { count: PRODUCER_IDS_SKIPPED }).await?;
     let lost = || lost.iter().copied().filter(|node| !view.is_removed(*node));
-    // Mark all as offline before marking any as lost: enabling the feature for that waits for every
-    // online node.
+    // Mark all as offline before marking any as lost: a controller of 0.1.4 may have to enable a feature for
+    // that, and waits for every online node.
     let offline = lost().map(|node| Command::SetOffline { node, offline: true });
     for command in offline.chain(lost().map(|node| Command::SetNodeState { node, state: NodeState::Lost })) {
         commit(router, command).await?;

@@ -82,7 +82,7 @@ impl<B: IoBackend> Context<B> {
         self.router.upgrade().ok_or_else(shutting_down)
     }
 
-    /// Whether the metadata and the partitions may store what an earlier release cannot read.
+    /// Whether the partitions may store the state of their source. A controller of 0.1.4 may not have enabled that.
     fn has_options(&self) -> bool {
         self.shard.with_view(|view| Feature::MirrorOptions.is_in(view.features()))
     }

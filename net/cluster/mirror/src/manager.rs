@@ -334,10 +334,10 @@ impl<B: IoBackend> Managers<B> {
     }
 
     async fn create(&self, new: &NewMirror) -> Result<Response> {
-        let (mirror, plan, acls) =
+        let (mut mirror, plan, acls) =
             Box::pin(plan::prepare(&self.context, new)).await.map_err(|error| refusal(error.message))?;
         if !new.dry_run {
-            let mirror = definition::enable(&self.context, mirror).await?;
+            mirror.options.created = self.context.wall();
             // A topic must not be readable before its denials exist.
             acls::add(&self.context, &acls).await?;
             let id = mirror.id;

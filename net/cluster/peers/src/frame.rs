@@ -43,9 +43,6 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Nodes that support this feature accept heartbeats.
-    pub const FEATURE: u64 = flumen_model::node::features::Feature::ShardLayout.bit();
-
     pub(crate) fn frame(self) -> Vec<Bytes> {
         let body = Bytes::from([[self.token, self.echo].map(U64::new).as_bytes(), &self.positions].concat());
         vec![header_of(HEARTBEAT, std::slice::from_ref(&body)), body]

@@ -17,7 +17,7 @@ const ME: Identity = Identity {
     shards: 2,
     batch_bytes_max: 1 << 20,
     features_needed: 0,
-    features_known: 0,
+    features_known: flumen_model::node::features::FEATURES_KNOWN,
     accepts_loss: false,
 };
 

@@ -2,6 +2,7 @@
 //! layout never changes, so that nodes of any two releases can tell which of them needs an upgrade. No I/O.
 
 use crate::roster::Identity;
+use flumen_model::node::features::Level;
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use uuid::Uuid;
 use zerocopy::little_endian::{U16, U32, U64};
@@ -134,7 +135,7 @@ impl Greeting {
     }
 
     /// Checks that this node (`self`) is compatible with `other`, and returns the protocol version to use.
-    /// Both sides reach the same result.
+    /// Both sides reach the same result, unless the other is too old to have the check of the oldest level.
     pub(crate) fn negotiate(&self, other: &Greeting) -> Result<u16> {
         let local = self.versions();
         let remote = other.versions();
@@ -145,6 +146,13 @@ impl Greeting {
                 "the other node supports peer protocol versions {} to {} and this node {} to {}: \
                  upgrade {outdated}",
                 remote.0, remote.1, local.0, local.1
+            )));
+        }
+        if !Level::OLDEST.is_in(other.features_known.get()) {
+            let oldest = Level::OLDEST;
+            return Err(refused(format!(
+                "the other node runs a release before {oldest}; upgrade the cluster to {oldest} first, or upgrade \
+                 with all nodes stopped"
             )));
         }
         for (needed, known, outdated) in [

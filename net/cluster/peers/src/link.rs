@@ -246,12 +246,11 @@ impl Link {
         connection: &Connection<PeerStream<B>>,
     ) -> Result<()> {
         let mut last_write = links.backend.now();
-        let accepts_heartbeats = links.roster.features_of(self.node).unwrap_or(0) & Heartbeat::FEATURE != 0;
         loop {
             if let Some(reason) = connection.ended() {
                 return Err(reason);
             }
-            let heartbeat = self.outgoing.borrow_mut().heartbeat.take().filter(|_| accepts_heartbeats);
+            let heartbeat = self.outgoing.borrow_mut().heartbeat.take();
             let frame = heartbeat.map(Heartbeat::frame).or_else(|| self.outgoing.borrow_mut().take());
             let is_idle = || {
                 let silence = links.backend.now().since(last_write);

@@ -16,6 +16,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{IoBackend, Machine};
 use flumen_model::batch::{BatchBuilder, Compression};
+use flumen_model::node::features::Level;
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_replication::{Message, ReplicaId};
 use std::cell::{Cell, RefCell};
@@ -136,7 +137,7 @@ fn identity(node: u32) -> Identity {
         shards: 2,
         batch_bytes_max: 1 << 20,
         features_needed: 0,
-        features_known: 15,
+        features_known: Level::NEWEST.features(),
         accepts_loss: false,
     }
 }

@@ -34,13 +34,12 @@ pub struct NodeLeaderships {
 }
 
 impl<B: IoBackend> Router<B> {
-    /// Polls all other nodes until this node stops. Polling starts once the reassignment feature is enabled:
-    /// before that, a node may be too old for the request.
+    /// Polls all other nodes until this node stops.
     pub(crate) async fn track_leaderships(self: Rc<Self>, shard: Rc<Shard<B>>) {
         let mut known = BTreeSet::from([shard.node()]);
         while !self.is_closed() {
             let view = shard.view();
-            for node in view.nodes().iter().filter(|node| view.has_reassignments() && known.insert(node.id)) {
+            for node in view.nodes().iter().filter(|node| known.insert(node.id)) {
                 drop(self.backend().spawn(self.clone().poll_leaderships(node.id, shard.clone())));
             }
             self.backend().sleep(RETRY_INTERVAL).await;

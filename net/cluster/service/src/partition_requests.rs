@@ -253,7 +253,7 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         request: groups::AnyGroupRequest,
     ) -> Result<groups::AnyGroupResponse> {
-        self.allow_share_groups(&request).await?;
+        self.allow_share_groups(&request)?;
         match request {
             groups::AnyGroupRequest::DeleteGroups(request) => {
                 let deleted =

@@ -183,24 +183,17 @@ impl<B: IoBackend> ShardService<B> {
         Ok(self.run_concurrently(resets).await)
     }
 
-    /// Enables the share-group feature before a request creates the first group: all nodes must be able to
-    /// read its state.
-    pub(crate) async fn allow_share_groups(&self, request: &AnyGroupRequest) -> Result<()> {
+    /// Rejects a request that would create the first share group before the cluster has their feature.
+    pub(crate) fn allow_share_groups(&self, request: &AnyGroupRequest) -> Result<()> {
         let group = match request {
             AnyGroupRequest::ShareHeartbeat(request) if request.is_join()? => &request.group,
             AnyGroupRequest::AlterShareGroup(request) => &request.group,
             _ => return Ok(()),
         };
-        let view = self.shard.view();
-        let features = Feature::ShareGroups.bit();
-        if view.features() & features != 0 || self.shard.require_group_coordinator()?.is_share_group(group) {
-            return Ok(());
+        match self.shard.require_group_coordinator()?.is_share_group(group) {
+            true => Ok(()),
+            false => self.shard.view().require(Feature::ShareGroups),
         }
-        if !view.is_cluster() {
-            return Box::pin(self.shard.require_controller()?.enable_feature(Feature::ShareGroups)).await;
-        }
-        let finalize = ChangeMetadata(Box::new(Command::FinalizeFeatures { features }));
-        self.router()?.call_controller(finalize).await
     }
 
     /// Deletes a group. The partitions drop a share group's state first, since only the coordinator knows
@@ -233,11 +226,6 @@ impl<B: IoBackend> ShardService<B> {
         let updates = group.updates_to_keep_settings(&coordinator.settings_of(name));
         if updates.is_empty() {
             return Ok(());
-        }
-        let view = self.shard.view();
-        if view.is_cluster() && !Feature::GroupSettings.is_in(view.features()) {
-            let finalize = Command::FinalizeFeatures { features: Feature::GroupSettings.bit() };
-            self.router()?.call_controller(ChangeMetadata(Box::new(finalize))).await?;
         }
         coordinator.request(AlterGroupSettings { group: name.to_owned(), updates }).await
     }

@@ -151,7 +151,7 @@ impl<B: IoBackend> TransactionCoordinator<B> {
     pub(crate) async fn init(self: Rc<Self>, request: InitTransactions) -> Result<ProducerEpoch> {
         let InitTransactions { id, timeout_ms, current } = request;
         check_id(&id)?;
-        self.admit(timeout_ms).await.inspect_err(|error| self.warn_of_limit(&id, error))?;
+        self.admit(timeout_ms).inspect_err(|error| self.warn_of_limit(&id, error))?;
         let spare =
             self.new_producer_id_if(self.state_of(&id).map_or(true, |state| state.is_exhausted())).await?;
         let changed =
@@ -161,8 +161,8 @@ impl<B: IoBackend> TransactionCoordinator<B> {
         self.wait_for_markers(&id, |_| true).await.map(|()| producer)
     }
 
-    /// Checks a new producer's timeout, and enables the feature for the first one.
-    async fn admit(&self, timeout_ms: u32) -> Result<()> {
+    /// Checks a new producer's timeout, and the feature for the first one.
+    fn admit(&self, timeout_ms: u32) -> Result<()> {
         self.groups().check_active()?;
         let max = self.shard.live().limits.transaction_timeout_ms_max;
         if !(1..=max).contains(&timeout_ms) {
@@ -175,11 +175,7 @@ impl<B: IoBackend> TransactionCoordinator<B> {
         if self.with_state(Transactions::is_used) {
             return Ok(());
         }
-        if self.shard.view().is_cluster() {
-            let finalize = Command::FinalizeFeatures { features: Feature::Transactions.bit() };
-            self.router()?.call_controller(ChangeMetadata(Box::new(finalize))).await?;
-        }
-        Box::pin(self.shard.log().enable_feature(Feature::Transactions)).await
+        self.shard.view().require(Feature::Transactions)
     }
 
     pub(crate) async fn add(self: Rc<Self>, request: AddToTransaction) -> Result<TransactionNumber> {

@@ -7,7 +7,6 @@ use super::destination::Destination;
 use super::earlier::EarlierBackup;
 use super::source::HoldingSource;
 use crate::security::marker::{self, Marker};
-use flumen_engine::Feature;
 use flumen_engine::backup::BackupSource;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::offsets::Offsets;
@@ -16,11 +15,6 @@ use flumen_log::RaftGroupState;
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-/// Features that the Raft groups' snapshots may use. They are always enabled, since the snapshots are not
-/// inspected.
-const FEATURES: [Feature; 4] =
-    [Feature::SettingsAsText, Feature::Queues, Feature::ShareGroups, Feature::Delays];
 
 pub(super) const CUTS_MAX: u32 = 12;
 /// The code of a run that must be discarded and repeated, because the source has deleted a half-updated topic.
@@ -102,12 +96,7 @@ impl<'a, B: IoBackend> Run<'a, B> {
         if super::is_enforcing(&view) && !self.destination.is_staged() {
             marker::store(*backend, &config.data, Some(Marker::Enforced)).await?;
         }
-        // Restored and adopted records may have markers.
-        for feature in
-            features(&view, &committed).chain(machine.view().tiering().map(|_| Feature::Transactions))
-        {
-            shards[0].log().enable_feature(feature).await?;
-        }
+        shards[0].log().enable_features(view.level().directory_features()).await?;
         shards[0].store_state_machine(RaftGroupId::METADATA, &metadata).await?;
         for shard in shards {
             shard.apply_metadata(&view).await;
@@ -221,38 +210,4 @@ impl<'a, B: IoBackend> Run<'a, B> {
             _ => Err(Error::new(error.code, format!("{name}: {cause}"))),
         }
     }
-}
-
-/// The format features that the copy needs. Newer ones are set only where they are used, so that release
-/// 0.1.0 opens it.
-fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Feature> + use<> {
-    let has_mirrors = !view.mirrors().is_empty() || view.topics().any(|topic| topic.link.is_some());
-    let names_validation = view.topics().any(|topic| topic.settings.names_compression_validation());
-    FEATURES
-        .into_iter()
-        .chain(names_validation.then_some(Feature::CompressionValidation))
-        .chain(view.topics().any(|topic| topic.settings.is_compacted()).then_some(Feature::Compaction))
-        .chain(
-            view.topics()
-                .any(|topic| topic.settings.is_replicated_memory())
-                .then_some(Feature::ReplicatedMemory),
-        )
-        .chain(
-            view.topics().find_map(|topic| topic.settings.leader_racks()).map(|_| Feature::LeaderPlacement),
-        )
-        .chain(view.topics().any(|topic| topic.settings.names_job_order()).then_some(Feature::JobOrder))
-        .chain(Feature::finalized(
-            view.features() & (Feature::QueueLocks.bit() | Feature::FinishedJobs.bit()),
-        ))
-        .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
-        .chain(committed.transactions().is_used().then_some(Feature::Transactions))
-        .chain(Feature::finalized(view.security().feature()))
-        .chain(
-            [Feature::Mirroring, Feature::Transactions]
-                .map(|one| has_mirrors.then_some(one))
-                .into_iter()
-                .flatten(),
-        )
-        .chain(Some(Feature::MirrorOptions).filter(|options| has_mirrors && options.is_in(view.features())))
-        .chain((!view.settings().is_empty()).then_some(Feature::LiveSettings))
 }

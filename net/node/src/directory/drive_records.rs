@@ -5,7 +5,6 @@ use super::{failed, list, sync_dir};
 use flumen_engine::metadata::DriveState;
 use flumen_io::local::timeout;
 use flumen_io::{Access, IoBackend};
-use flumen_log::superblock::{Feature, Superblock};
 use flumen_model::{Code, Error, Result};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -63,13 +62,8 @@ impl DriveRecords {
     }
 }
 
-/// In a cluster, all nodes must know the report of a failed drive.
-pub(super) fn can_run_without_drive(superblock: &Superblock) -> bool {
-    superblock.member.is_none() || superblock.has(Feature::DriveFailures)
-}
-
-/// Records a data directory as failed if a fatal error there came from its device, and the node can run
-/// without it. It must run on the core that had the error. Returns the error to exit with.
+/// Records a data directory as failed if a fatal error there came from its device. It
+/// must run on the core that had the error. Returns the error to exit with.
 pub(crate) async fn record_failure<B: IoBackend>(
     backend: &B,
     paths: &[PathBuf],
@@ -84,10 +78,6 @@ pub(crate) async fn record_failure<B: IoBackend>(
         return error;
     }
     let record = async {
-        let (superblock, _) = Superblock::read(backend, &paths[0]).await.ok()??;
-        if !can_run_without_drive(&superblock) {
-            return None;
-        }
         let generation = DriveRecords::read(backend, paths).await.ok()?.state(index).generation;
         create(backend, &paths[0], &record_name(FAILED, index, generation)).await.ok()
     };

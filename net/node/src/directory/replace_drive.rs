@@ -1,9 +1,7 @@
 //! The subcommands of `flumen drive`, on a stopped node. The record in the first directory is written after
 //! the new drive is formatted, so an interrupted replacement leaves the node as it was.
 
-use super::drive_records::{
-    ACCEPTED_LOSS, DriveRecords, FAILED, REPLACED, WITHDRAWN, can_run_without_drive, create, record_name,
-};
+use super::drive_records::{ACCEPTED_LOSS, DriveRecords, FAILED, REPLACED, WITHDRAWN, create, record_name};
 use super::{
     DataPaths, drives, failed, list, lock, lock_node, shard_spec, start_counts, sync_ancestors, sync_dir,
 };
@@ -112,18 +110,13 @@ pub async fn retry_drive<B: IoBackend>(
 /// directory. Idempotent.
 ///
 /// # Errors
-/// The node is running, or its cluster is not finalized.
+/// The node is running, or has no such drive.
 pub async fn fail_drive<B: IoBackend>(
     backend: &B,
     (data, index): (&DataPaths, usize),
 ) -> Result<Vec<ShardId>> {
     let (_lock, superblock) = lock_node(backend, data).await?;
     check_position(data, index, &superblock)?;
-    if !can_run_without_drive(&superblock) {
-        let message = "this node cannot run without a drive, because its cluster is not finalized; mount an \
-            empty drive, and run `flumen drive replace`";
-        return Err(Error::new(Code::Unsupported, message));
-    }
     let generation = DriveRecords::read(backend, data.all()).await?.state(index).generation;
     create(backend, data, &record_name(FAILED, index, generation)).await?;
     Ok(superblock.shards_in(index).collect())

@@ -3,6 +3,7 @@
 
 use crate::directory::{failed, list};
 use flumen_engine::Shard;
+use flumen_engine::metadata::Command;
 use flumen_engine::retention::restore_hold;
 use flumen_io::{Access, IoBackend};
 use flumen_model::{Kind, Offset, RaftGroupId, Result, ShardId};
@@ -62,7 +63,7 @@ pub(super) async fn finish<B: IoBackend>(
             };
         }
     }
-    shard.require_controller()?.change_settings(restore_hold(&ends)).await?;
+    shard.require_controller()?.commit_and_wait(&Command::Settings(restore_hold(&ends))).await?;
     let path = data.join(MARKER);
     match backend.remove_file(&path).await {
         Err(error) if error.kind() != ErrorKind::NotFound => {

@@ -70,7 +70,9 @@ impl Fixture {
     /// Creates a directory with batches 0 and 1, of which only the first goes through the journal.
     pub(super) async fn warm(backend: &MemBackend, start: SnapshotPoint) -> Fixture {
         formatted(backend).await;
-        Superblock::enable_feature(backend, DATA.as_ref(), Feature::JournalBypass).await.expect("space");
+        Superblock::enable_features(backend, DATA.as_ref(), Feature::JournalBypass.bit())
+            .await
+            .expect("space");
         let fixture = Fixture::of(backend, spec(), Some(start)).await;
         fixture.produce(1, 0..2).await;
         fixture

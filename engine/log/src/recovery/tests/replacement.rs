@@ -6,7 +6,6 @@ mod horizon;
 use super::bypass::{Fixture, incarnation, large};
 use super::*;
 use crate::segment::{SegmentCorruption, VerifyVisitor};
-use crate::superblock::Feature;
 use crate::{Cleaning, Origin, Replacement, SourceOffsets};
 use flumen_model::batch::Batches;
 use std::ops::Range;
@@ -190,17 +189,14 @@ fn a_read_from_any_offset_returns_the_next_batch_that_is_left() {
 #[test]
 fn a_partition_keeps_its_format_until_it_is_compacted() {
     with_three_segments(|fixture| async move {
-        let format = async || {
-            let superblock = Superblock::read(&fixture.backend, DATA.as_ref()).await.expect("intact");
-            (superblock.expect("exists").0.has(Feature::Compaction), fixture.segments().state().encode()[0])
-        };
+        let format = || fixture.segments().state().encode()[0];
         let checkpoints = fixture.shard.stats().checkpoints;
         fixture.clean_up().await;
-        assert_eq!((format().await, fixture.shard.stats().checkpoints), ((false, 1), checkpoints));
+        assert_eq!((format(), fixture.shard.stats().checkpoints), (1, checkpoints));
         assert_eq!(fixture.files(), ["0.idx", "0.log", "4.idx", "4.log", "8.log"]);
         let first = fixture.segments().sealed_segments()[0];
         fixture.shard.mark_cleaned(&fixture.log, &first, cleaning(8, 0)).await.expect("it is listed");
-        assert_eq!(format().await, (true, 2));
+        assert_eq!(format(), 2);
     });
 }
 

@@ -12,9 +12,9 @@ impl Metadata {
     pub(super) fn check_reassignments(&self) -> Result<()> {
         match self.tables.has_reassignments() {
             true => Ok(()),
-            false => Err(invalid(
-                "reassignments are not enabled in this cluster yet; see `flumen cluster finalize`",
-            )),
+            false => {
+                Err(invalid("this node is standalone; start it with --peer, and other nodes with --join"))
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! Tests of the encodings: golden bytes, snapshots in all layouts, backups, and corrupt input.
 
 use super::*;
-use flumen_model::node::features::Feature;
+use flumen_model::node::features::{Feature, Level};
 use flumen_model::security::PatternFilter;
 
 fn hex(bytes: &[u8]) -> String {
@@ -112,7 +112,7 @@ fn snapshots_and_backups_of_every_layout_keep_the_tables() {
     for features in [0, Feature::Cluster.bit(), Feature::Cluster.bit() | Feature::Reassignments.bit()] {
         let fixture = populated(features);
         let backup = fixture.0.to_standalone(Uuid::from_u128(9), 2);
-        assert_eq!(backup.view().features(), Feature::Security.bit());
+        assert_eq!(backup.view().features(), Level::OLDEST.features());
         for metadata in [&fixture.0, &backup] {
             let restored = Fixture(Metadata::restore(&metadata.snapshot()).unwrap());
             assert_eq!(restored.0.snapshot(), metadata.snapshot());
@@ -123,13 +123,14 @@ fn snapshots_and_backups_of_every_layout_keep_the_tables() {
 }
 
 #[test]
-fn a_backup_without_security_stays_readable_for_older_releases() {
-    let mut fixture = Fixture::unsecured();
-    fixture
-        .command(&Command::FinalizeFeatures { features: Feature::Cluster.bit() | Feature::Security.bit() })
-        .unwrap();
-    let backup = fixture.0.to_standalone(Uuid::from_u128(9), 2);
-    assert_eq!((backup.view().features(), backup.snapshot()[0]), (0, 1));
+fn a_backup_has_the_release_level_of_its_source() {
+    for level in [Level::OLDEST, Level::NEWEST] {
+        let mut fixture = Fixture::unsecured();
+        let features = Feature::Cluster.bit() | level.features();
+        fixture.command(&Command::FinalizeFeatures { features }).unwrap();
+        let backup = fixture.0.to_standalone(Uuid::from_u128(9), 2).snapshot();
+        assert_eq!(Metadata::restore(&backup).unwrap().view().features(), level.features());
+    }
 }
 
 #[test]

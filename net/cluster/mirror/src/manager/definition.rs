@@ -6,7 +6,6 @@ use super::{Manager, acls, refusal};
 use crate::api::{MirrorEdit, NewMirror};
 use crate::source::{Source, parse_address, within};
 use crate::{Context, advice};
-use flumen_engine::Feature;
 use flumen_engine::metadata::{
     Command, Mirror, MirrorChange, MirrorId, MirrorOptions, MirrorPhase, MirrorSource,
 };
@@ -50,17 +49,6 @@ fn check(
     lists[1..].iter().copied().flatten().try_for_each(|pattern| compile(pattern).map(drop))
 }
 
-/// Refuses the options that a node of release 0.1.3 could not decode.
-fn check_features<B: IoBackend>(context: &Context<B>, options: &MirrorOptions) -> Result<()> {
-    if options.accepts_one_replica && !Feature::TermIds.is_in(context.view()?.features()) {
-        return Err(refusal(
-            "--accept-one-replica needs a finalized upgrade to 0.1.4; run `flumen cluster finalize`, or set \
-             min.insync.replicas=1 on each topic",
-        ));
-    }
-    Ok(())
-}
-
 /// A new mirror, without what only its source knows.
 pub(super) fn define<B: IoBackend>(context: &Context<B>, new: &NewMirror) -> Result<Mirror> {
     let NewMirror { name, servers, credentials, topics, groups, excluded_topics, excluded_groups, .. } =
@@ -84,22 +72,8 @@ pub(super) fn define<B: IoBackend>(context: &Context<B>, new: &NewMirror) -> Res
         created_entries: Default::default(),
     };
     check(&mirror.source, &mirror.options)?;
-    check_features(context, &mirror.options)?;
     let create = Command::Mirror(Box::new(MirrorChange::Create(mirror.clone())));
     context.controller()?.metadata.with(|metadata| metadata.validate(&create)).map(|_| mirror)
-}
-
-/// Enables the features of a new mirror. Without options, it also works while some nodes run release 0.1.2.
-pub(super) async fn enable<B: IoBackend>(context: &Context<B>, mut mirror: Mirror) -> Result<Mirror> {
-    match context.controller()?.enable_feature(Feature::MirrorOptions).await {
-        Ok(()) => mirror.options.created = context.wall(),
-        Err(error) if error.code == Code::Unsupported && mirror.options == MirrorOptions::default() => {}
-        Err(error) => return Err(error),
-    }
-    for feature in [Feature::Mirroring, Feature::Transactions] {
-        context.controller()?.enable_feature(feature).await?;
-    }
-    Ok(mirror)
 }
 
 /// Checks that a node can log in at a source.
@@ -160,7 +134,6 @@ pub(super) async fn alter<B: IoBackend>(manager: &Manager<B>, edit: MirrorEdit) 
     set(&mut new.options.follows_users, edit.follow_users);
     set(&mut new.options.accepts_one_replica, edit.accept_one_replica);
     check(&new.source, &new.options)?;
-    check_features(context, &new.options)?;
     let client = SourceClient::new(context, &new);
     let checked = async {
         if changes_access {
@@ -175,7 +148,6 @@ pub(super) async fn alter<B: IoBackend>(manager: &Manager<B>, edit: MirrorEdit) 
     checked
         .await
         .map_err(|error: flumen_model::Error| refusal(format!("{}; nothing was changed", error.message)))?;
-    context.controller()?.enable_feature(Feature::MirrorOptions).await?;
     context.change(MirrorChange::Alter(new.id, new.source, new.options)).await?;
     let unmatched =
         manager.unpromoted()?.into_iter().filter(|topic| !client.matches_topic(topic.name.as_str()));

@@ -21,8 +21,8 @@ const COPIED: [&str; 9] = [
     "message.timestamp.after.max.ms",
     "segment.ms",
 ];
-/// Storing even the default of these would enable a format feature.
-const NEED_FEATURE: [&str; 2] = [QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE];
+/// A queue that stores even the default of these counts as having had an order or due times.
+const JOB_ORDER: [&str; 2] = [QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE];
 const SETTINGS_MAX: usize = 256;
 
 /// The settings to keep, and a description of each that Flumen treats differently.
@@ -49,7 +49,7 @@ pub(super) fn translate((error, source): SourceSettings) -> Result<(TopicSetting
         let is_copied = REQUIRED.contains(&key)
             || COPIED.contains(&key)
             || (key == "segment.bytes" && !is_default)
-            || (is_queue && key.starts_with("queue") && !(*is_default && NEED_FEATURE.contains(&key)));
+            || (is_queue && key.starts_with("queue") && !(*is_default && JOB_ORDER.contains(&key)));
         if !is_copied {
             if !is_default && let Some(text) = treatment(key, value) {
                 differs(text);

@@ -10,7 +10,7 @@ fn identity(cluster: u128, node: u32) -> Identity {
         shards: 4,
         batch_bytes_max: 1 << 20,
         features_needed: 0,
-        features_known: 0,
+        features_known: Level::OLDEST.features(),
         accepts_loss: false,
     }
 }
@@ -85,10 +85,13 @@ fn each_side_says_which_one_to_upgrade() {
         "{at_old} {at_new}"
     );
     let mut new = link(1, 2);
-    new.features_needed = 4.into();
-    new.features_known = 7.into();
+    new.features_needed = Level::NEWEST.features().into();
+    new.features_known = new.features_needed;
     let [at_old, at_new] = errors_of(&old, &new);
-    assert!(at_old.contains("0x4: upgrade this node") && at_new.contains("0x4: upgrade the other node"));
+    assert!(
+        at_old.contains("0x80000000: upgrade this node")
+            && at_new.contains("0x80000000: upgrade the other node")
+    );
     new.features_needed = 0.into();
     assert_eq!(old.negotiate(&new), Ok(1), "additional supported features are harmless");
 }

@@ -98,8 +98,12 @@ fn a_version_mismatch_says_which_node_to_upgrade() {
 #[test]
 fn a_member_that_lacks_a_required_feature_is_disconnected_with_a_reason() {
     run(9, |backend| async move {
-        let old =
-            Node::start(&backend, Identity { features_known: 0, ..identity(1) }, secret("shared")).await;
+        let old = Node::start(
+            &backend,
+            Identity { features_known: Level::OLDEST.features(), ..identity(1) },
+            secret("shared"),
+        )
+        .await;
         let new = Node::start(&backend, identity(2), secret("shared")).await;
         let nodes = [old, new];
         share_members(&nodes);
@@ -107,12 +111,12 @@ fn a_member_that_lacks_a_required_feature_is_disconnected_with_a_reason() {
         assert_eq!(new.roster.features_of(old.id), None);
         old.send(new, [heartbeat(1)]);
         until(&backend, "the new node knows the old one's features", || {
-            new.roster.features_of(old.id) == Some(0)
+            new.roster.features_of(old.id) == Some(Level::OLDEST.features())
         })
         .await;
         new.send(old, [heartbeat(1)]);
         until(&backend, "the old node knows the new one's features", || {
-            old.roster.features_of(new.id) == Some(15)
+            old.roster.features_of(new.id) == Some(Level::NEWEST.features())
         })
         .await;
         backend.sleep(Duration::from_secs(1)).await;
@@ -121,14 +125,14 @@ fn a_member_that_lacks_a_required_feature_is_disconnected_with_a_reason() {
             (0, 0),
             "they are compatible"
         );
-        new.roster.require_features(8);
+        new.roster.require_features(Level::NEWEST.features());
         until(&backend, "both links end", || {
             old.recorder.disconnects.get() > 0 && new.recorder.disconnects.get() > 0
         })
         .await;
         let error =
             refusal(&backend, old, &Node::start(&backend, new.roster.me(), secret("shared")).await).await;
-        assert_eq!(error, "the cluster uses features 0x8: upgrade this node, which lacks them");
+        assert_eq!(error, "the cluster uses features 0x80000000: upgrade this node, which lacks them");
     });
 }
 

@@ -1,5 +1,5 @@
-//! Golden bytes from the first release with clusters. Current nodes must parse them, and send the same bytes
-//! while no newer feature is enabled.
+//! Golden bytes from the first release with clusters. Current nodes must refuse its greeting with advice, and still
+//! send the same frames.
 
 use super::*;
 use crate::frame::{self, FrameBuilder, Next};
@@ -37,18 +37,20 @@ fn bytes(hex: &str) -> Vec<u8> {
 }
 
 #[test]
-fn its_greeting_is_understood_until_the_cluster_needs_more() {
-    let theirs = Greeting::read(&bytes(GREETING)).expect("a greeting");
-    let cluster = theirs.identity().cluster;
-    let negotiate = |features_needed| {
-        let me = Identity { cluster, features_needed, ..identity(2) };
-        let mine = Greeting::new(&me, Purpose::Link(SHARD), [1; 32]);
-        (mine.negotiate(&theirs), theirs.negotiate(&mine))
+fn its_greeting_is_refused_with_the_ways_to_upgrade_and_so_is_that_of_0_1_3() {
+    let first = Greeting::read(&bytes(GREETING)).expect("a greeting");
+    let greeting_of = |features_known| {
+        Greeting::new(&Identity { features_known, ..first.identity() }, Purpose::Link(SHARD), [1; 32])
     };
-    assert_eq!(negotiate(0), (Ok(1), Ok(1)));
-    let (here, there) = negotiate(8);
-    assert!(here.is_err_and(|error| error.message.ends_with("upgrade the other node, which lacks them")));
-    assert!(there.is_err_and(|error| error.message.ends_with("upgrade this node, which lacks them")));
+    let mine = greeting_of(Level::NEWEST.features());
+    for old in [first, greeting_of((1 << 30) - 1)] {
+        assert_eq!(
+            mine.negotiate(&old).expect_err("it is too old").message,
+            "the other node runs a release before 0.1.4; upgrade the cluster to 0.1.4 first, or upgrade with all \
+             nodes stopped"
+        );
+    }
+    assert_eq!(mine.negotiate(&greeting_of((1 << 31) - 1)), Ok(1));
 }
 
 #[test]

@@ -216,13 +216,12 @@ fn a_shard_with_few_links_keeps_an_idle_one_open() {
 }
 
 #[test]
-fn a_node_of_an_earlier_release_gets_no_node_heartbeats() {
+fn a_node_heartbeat_arrives_unchanged() {
     run(2, |backend| async move {
-        let nodes = cluster(&backend, 3).await;
+        let nodes = cluster(&backend, 2).await;
         let sent = Heartbeat { token: 7, echo: 9, positions: "abc".into() };
-        nodes[2].roster.set_me(Identity { features_known: Heartbeat::FEATURE, ..nodes[2].roster.me() });
-        nodes[1..].iter().for_each(|to| nodes[0].links.send_heartbeat(to.id, sent.clone()));
+        nodes[0].links.send_heartbeat(nodes[1].id, sent.clone());
         backend.sleep(Duration::from_secs(1)).await;
-        assert_eq!([1, 2].map(|at| nodes[at].recorder.heartbeat.take()), [None, Some(sent)]);
+        assert_eq!(nodes[1].recorder.heartbeat.take(), Some(sent));
     });
 }

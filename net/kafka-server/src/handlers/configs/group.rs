@@ -5,7 +5,6 @@ use super::ConfigEntry;
 use crate::context::RequestContext;
 use crate::handlers::share_fetch::isolation::lease_on;
 use crate::handlers::share_groups::{alter_share_group, share_group};
-use flumen_engine::Feature;
 use flumen_engine::groups::{
     AlterGroupSettings, CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSettings, ListGroupSettings,
     SHARE_SETTINGS, ShareChange, ShareGroup, check_named,
@@ -109,14 +108,6 @@ pub(super) async fn alter_group<B: IoBackend>(
     }
     if updates.is_empty() || validate_only {
         return Ok(());
-    }
-    let view = context.view();
-    let features = Feature::GroupSettings.bit();
-    if view.is_cluster() && view.features() & features == 0 {
-        context
-            .router()
-            .call_controller(ChangeMetadata(Box::new(Command::FinalizeFeatures { features })))
-            .await?;
     }
     context.router().call_coordinator(AlterGroupSettings { group: name.to_owned(), updates }).await
 }

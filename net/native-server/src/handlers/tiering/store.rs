@@ -2,7 +2,6 @@
 
 use super::{check_nodes, commit, leaders, refusal};
 use crate::context::RequestContext;
-use flumen_engine::Feature;
 use flumen_engine::metadata::{Command, TieringChange};
 use flumen_engine::tiered::{ClaimState, StoreClaim};
 use flumen_engine::tiering::api::{NodeStatus, PartitionResult, Task};
@@ -59,10 +58,6 @@ pub(super) async fn set<B: IoBackend>(
     }
     context.access.audit("set object store", &url);
     commit(context, command).await?;
-    if used.is_none() && context.shard.view().store_claim().is_none() {
-        // If this fails, the status says that the store has no claim.
-        let _ = change_claim(context, StoreClaim::clone).await;
-    }
     if used.is_some() {
         Box::pin(update_status(context)).await;
     }
@@ -90,9 +85,8 @@ async fn check_access<B: IoBackend>(context: &RequestContext<B>, url: &str, mark
         check_nodes(context, CheckStore { url: url.to_owned(), marker, checks_rights: true }).await
     {
         if let Some(problem) = problem {
-            let feature = Feature::Tiering.description();
             return Err(refusal(format!(
-                "node {node} cannot use the store: {problem}; every node must run, support {feature}, and \
+                "node {node} cannot use the store: {problem}; every node must run, and \
                  reach the same bucket or shared directory"
             )));
         }

@@ -132,11 +132,7 @@ impl FinishedJobSync {
                 (source > copied.max(page.start.0)).then_some(NEWEST),
             )));
         }
-        if !Feature::FinishedJobs.is_in(context.view()?.features())
-            && !context.controller()?.enable_if_supported(Feature::FinishedJobs).await?
-        {
-            return Ok(None);
-        }
+        context.view()?.require(Feature::FinishedJobs)?;
         let older = page
             .ranges
             .first()

@@ -5,7 +5,6 @@ use super::{GroupOutcome, Round};
 use crate::api::GroupState;
 use crate::manager::client::SourceClient;
 use crate::source::{Connection, check_code, within};
-use flumen_engine::Feature;
 use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, CONSUMER_SETTINGS_PREFIX, ConsumerSettings, DescribeShareGroups,
     ListGroupSettings, SHARE, ShareChange, ShareGroup,
@@ -203,7 +202,6 @@ async fn apply<B: IoBackend>(
     let stored = router.call_coordinator(ListGroupSettings { group: Some(name.clone()) }).await?.pop();
     let updates = stored.map(|(_, settings)| settings).unwrap_or_default().updates_for(&changes)?;
     if !updates.is_empty() {
-        round.context.controller()?.enable_feature(Feature::GroupSettings).await?;
         router.call_coordinator(AlterGroupSettings { group: name, updates }).await?;
     }
     Ok(new)
