@@ -11,7 +11,6 @@ use flumen_replication::{
     Conf, ConfChange, Config, Driver, EntryKind, Index, Message, ReplicaId, Restored, Role, SnapshotPoint,
     Term,
 };
-use flumen_rpc::{AnyRequest, AnyResponse};
 use std::collections::BTreeMap;
 
 pub(super) fn seeds() -> Vec<Seed> {
@@ -30,17 +29,11 @@ pub(super) fn seeds() -> Vec<Seed> {
 /// A request and a response of each kind.
 fn requests() -> Vec<Seed> {
     let mut seeds: Vec<Seed> = Vec::new();
-    // Each sample has one consumer group request; this many samples cover nearly all kinds.
-    for (request, response) in (0..20).flat_map(flumen_rpc::fuzz_targets::samples) {
-        for (target, frame) in [
-            ("node_request", AnyRequest::encode(request, 7).expect("it is small")),
-            ("node_answer", AnyResponse::encode(Ok(response), 7)),
-        ] {
-            let bytes = frame.concat();
-            let name = format!("kind-{:02}", bytes[8]);
-            if !seeds.iter().any(|(of, known, _)| (*of, known) == (target, &name)) {
-                seeds.push(seed(target, name, bytes));
-            }
+    for frame in flumen_rpc::fuzz_targets::recorded_frames() {
+        let target = if frame.is_request { "node_request" } else { "node_answer" };
+        let name = format!("kind-{:02}", frame.bytes[8]);
+        if !seeds.iter().any(|(of, known, _)| (*of, known) == (target, &name)) {
+            seeds.push(seed(target, name, frame.bytes));
         }
     }
     seeds

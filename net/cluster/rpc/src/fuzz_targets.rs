@@ -1,57 +1,35 @@
 //! Fuzz targets, one per kind of untrusted input. Each accepts any bytes and panics only when an invariant of
-//! this crate is violated. Also sample values of every kind, for fuzz seeds and tests.
+//! this crate is violated. Also recorded frames of every kind, for fuzz seeds and tests.
 //!
 //! The public functions are `#[inline]`, so that their callers compile them, and a build of the binary does not.
 
-mod sample;
-
-use crate::request::{AnyRequest, AnyResponse};
+use crate::kinds::{AnyRequest, AnyResponse};
 use bytes::Bytes;
-use flumen_engine::groups::{AnyGroupRequest, AnyGroupResponse};
+use data_encoding::HEXLOWER;
 use flumen_io::Mono;
-use flumen_io::rng::Rng;
-use sample::Sample;
 
-/// The time at which sample responses arrive.
+/// The time at which responses arrive.
 pub const NOW: Mono = Mono(1 << 60);
 
-/// A random request and response of each kind, with one random kind for the group coordinator.
+/// A frame as a release has encoded it. Its bytes must never change.
+pub struct RecordedFrame {
+    /// Otherwise it is a response.
+    pub is_request: bool,
+    /// The whole frame.
+    pub bytes: Bytes,
+    /// The `Debug` text of its value.
+    pub value: &'static str,
+}
+
+/// At least one request and one response of each kind.
 #[inline]
-pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
-    let mut rng = Rng::new(seed);
-    macro_rules! pairs {
-        ($($name:ident)*) => {
-            vec![$((AnyRequest::$name(Sample::draw(&mut rng)), AnyResponse::$name(Sample::draw(&mut rng)))),*]
-        };
-    }
-    let mut samples = pairs! {
-        Append Fetch CompleteFetch OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers
-        TransferLeadership DescribePartitions
-        FetchSnapshot MissingRecords Acquire Acknowledge LeaveQueue CountQueues
-        CreateTopic GrowTopic AlterTopic DeleteTopic NewProducer ChangeMetadata MetadataVersion Groups
-        AcquireShared AcknowledgeShared CountShared ResetShared ReplicaReport ElectPreferred
-        ForceReconfigure PollLeaderships EpochsAt ExchangeDefaults AdminOperation Reassign ReaderHeartbeat
-        OutOfSync ChangeSecurity
-    };
-    // Drawn separately, so that the samples of the other kinds stay as they are in the fuzz corpus.
-    let (request, response) = Sample::draw(&mut rng);
-    samples.push((
-        AnyRequest::Groups(AnyGroupRequest::AuthenticatedHeartbeat(request)),
-        AnyResponse::Groups(AnyGroupResponse::AuthenticatedHeartbeat(response)),
-    ));
-    samples.extend(pairs! {
-        CompactedRecords Compact DescribeCompaction JoinTransaction WriteMarkers OpenTransactions
-        InitTransactions
-        AddToTransaction StageOffsets EndTransaction AbortTransaction FindOrphans ListTransactions
-        DescribeTransaction
-        FetchStableOffsets HoldMarkers ReleaseMarkers CommittedEnds DescribeDrive DescribeHealth HoldRecords
-        DescribeCopies CheckSource MirrorAdmin CheckStore DescribeTiers CountJobs RunTierTask DescribeGaps
-        PreviewRetention
-        ScanJobs ReadFinishedJobs StoreFinishedJobs CloseShareSession DescribeDelivery ExtendLocks
-        ReleaseUnreachable
-        AwaitParked AnnounceRenewal QuarantineWorker MarkUnconfirmed ReportRenewalLag MarkStarted
-    });
-    samples
+pub fn recorded_frames() -> impl Iterator<Item = RecordedFrame> {
+    include_str!("codec/frames.txt").lines().map(|line| {
+        let (direction, rest) = line.split_once(' ').expect("a line starts with a direction");
+        let (hex, value) = rest.split_once(' ').expect("a line ends with a value");
+        let bytes = HEXLOWER.decode(hex.as_bytes()).expect("a frame is in hex").into();
+        RecordedFrame { is_request: direction == "request", bytes, value }
+    })
 }
 
 /// A request from another node.

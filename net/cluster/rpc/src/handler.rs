@@ -1,6 +1,7 @@
 //! The interface between the router and the code that serves a shard's requests.
 
-use crate::request::{AnyRequest, AnyResponse, AppendsDone};
+use crate::kinds::{AnyRequest, AnyResponse};
+use crate::request::AppendsDone;
 use crate::router::shutting_down;
 use bytes::BytesMut;
 use flumen_engine::oneshot::Receiver;

@@ -1,7 +1,7 @@
 //! A request to the leaders of many partitions, for a result that is useful even if some leaders do not
 //! respond.
 
-use crate::request::Request;
+use crate::kinds::Request;
 use crate::router::Router;
 use flumen_engine::metadata::MetadataView;
 use flumen_io::IoBackend;

@@ -2,7 +2,7 @@
 //! serving then, so it must also get its transactions' markers, its dead letters and the requests for its
 //! status. Raft messages are never relayed.
 
-use crate::request::{AnyRequest, LeaderEpochs};
+use crate::request::LeaderEpochs;
 use crate::router::{CONTROLLER, Router};
 use flumen_engine::Shard;
 use flumen_io::local::{join2, timeout};
@@ -89,23 +89,6 @@ impl<B: IoBackend> Router<B> {
         let own = (!relays.is_empty()).then(|| self.node());
         relayed_to.keys().chain(relays.keys()).copied().chain(own).collect()
     }
-}
-
-/// Whether a request must not overtake an earlier one of this kind to the same shard.
-pub(crate) fn is_ordered(request: &AnyRequest) -> bool {
-    matches!(
-        request,
-        AnyRequest::Append(_)
-            | AnyRequest::CompleteFetch(_)
-            | AnyRequest::Acknowledge(_)
-            | AnyRequest::AcknowledgeShared(_)
-            | AnyRequest::LeaveQueue(_)
-            | AnyRequest::Groups(_)
-            | AnyRequest::InitTransactions(_)
-            | AnyRequest::AddToTransaction(_)
-            | AnyRequest::StageOffsets(_)
-            | AnyRequest::EndTransaction(_)
-    )
 }
 
 fn log_changes(before: &Relays, after: &Relays) {

@@ -3,12 +3,13 @@
 //! have been executed is retried only if it is idempotent.
 
 use crate::codec::{malformed, unwrap_relayed, wrap_for_relay};
-use crate::relay::{Relays, is_ordered};
-use crate::request::{AnyRequest, AnyResponse, MetadataVersion, Request};
+use crate::kinds::{AnyRequest, AnyResponse, Request};
+use crate::relay::Relays;
+use crate::request::MetadataVersion;
 use crate::router::{CONTROLLER, Router, shutting_down};
 use bytes::Bytes;
 use flumen_engine::Shard;
-use flumen_engine::groups::{AnyGroupRequest, GroupRequest};
+use flumen_engine::groups::GroupRequest;
 use flumen_engine::oneshot::{Receiver, Sender, oneshot};
 use flumen_io::local::{Either, timeout};
 use flumen_io::{IoBackend, Mono};
@@ -74,7 +75,7 @@ impl RemoteCalls {
 
     fn relay_for(&self, target: ShardAddress, request: &AnyRequest) -> Option<NodeId> {
         let relay = self.relays.borrow().get(&target.0).copied();
-        if (relay.is_none() && !self.may_be_relaying.get()) || !is_ordered(request) {
+        if (relay.is_none() && !self.may_be_relaying.get()) || !request.properties().ordered {
             return relay;
         }
         let pending = self.pending.borrow();
@@ -95,7 +96,13 @@ impl RemoteCalls {
         let (sender, receiver) = oneshot();
         let at = relay.map_or(target, |node| (node, CONTROLLER));
         self.may_be_relaying.update(|before| before || relay.is_some());
-        let call = PendingCall { at, target, kind: request.kind(), is_ordered: is_ordered(&request), sender };
+        let call = PendingCall {
+            at,
+            target,
+            kind: request.kind(),
+            is_ordered: request.properties().ordered,
+            sender,
+        };
         let id = self.pending.borrow_mut().insert(call);
         let frame = request.encode(id as u64).and_then(|frame| match relay {
             Some(_) => wrap_for_relay(id as u64, target, frame),
@@ -335,6 +342,7 @@ impl<B: IoBackend> Router<B> {
     ) -> Pin<Box<dyn Future<Output = Result<AnyResponse>>>> {
         // The first attempt is sent now, so consecutive calls arrive in order.
         let mut call = self.try_leader(remote, raft_group, &request);
+        let properties = request.properties();
         let this = self.clone();
         Box::pin(async move {
             let mut until = this.backend().now().plus(Duration::from_millis(PEER_LEADER_MS_MAX));
@@ -344,12 +352,12 @@ impl<B: IoBackend> Router<B> {
                     None => no_leader(),
                     Some((node, call)) => match this.leader_outcome(raft_group, node, call).await {
                         CallOutcome::Response(Err(error))
-                            if is_retriable(&error) && is_idempotent(&request) =>
+                            if is_retriable(&error) && properties.idempotent =>
                         {
                             error
                         }
                         CallOutcome::Response(response) => return response,
-                        CallOutcome::Lost { error, was_sent: true } if !is_idempotent(&request) => {
+                        CallOutcome::Lost { error, was_sent: true } if !properties.idempotent => {
                             return Err(error);
                         }
                         CallOutcome::Lost { error, .. } => error,
@@ -361,7 +369,7 @@ impl<B: IoBackend> Router<B> {
                     until = until.min(this.backend().now().plus(RETRY_INTERVAL));
                 }
                 let left = until.since(this.backend().now());
-                let may_wait = !(left.is_zero() || this.is_closed() || must_not_wait(&request));
+                let may_wait = !(left.is_zero() || this.is_closed() || properties.expires);
                 let Some(remote) = this.remote.get().filter(|_| may_wait) else {
                     return Err(error);
                 };
@@ -475,51 +483,6 @@ fn name_older_node(mut error: Error, node: NodeId) -> Error {
 /// Whether a retry, perhaps with another leader, may succeed.
 pub(crate) fn is_retriable(error: &Error) -> bool {
     matches!(error.code, Code::NotReady | Code::NotLeader | Code::Timeout)
-}
-
-/// Whether executing the request twice has the same effect as executing it once.
-fn is_idempotent(request: &AnyRequest) -> bool {
-    match request {
-        AnyRequest::NewProducer(_)
-        | AnyRequest::ChangeMetadata(_)
-        | AnyRequest::MetadataVersion(_)
-        | AnyRequest::AdminOperation(_)
-        | AnyRequest::ReaderHeartbeat(_)
-        | AnyRequest::ListTransactions(_)
-        | AnyRequest::DescribeTransaction(_)
-        | AnyRequest::FetchStableOffsets(_)
-        | AnyRequest::Reassign(_) => true,
-        AnyRequest::ChangeSecurity(request) => request.0.is_idempotent(),
-        AnyRequest::Groups(request) => matches!(
-            request,
-            AnyGroupRequest::Heartbeat(_)
-                | AnyGroupRequest::FetchOffsets(_)
-                | AnyGroupRequest::ListGroups(_)
-                | AnyGroupRequest::DescribeGroups(_)
-                | AnyGroupRequest::ListConsumerGroups(_)
-                | AnyGroupRequest::DescribeConsumerGroups(_)
-                | AnyGroupRequest::DescribeShareGroups(_)
-                | AnyGroupRequest::AlterShareGroup(_)
-                | AnyGroupRequest::ShareMemberLiveness(_)
-                | AnyGroupRequest::ListLiveShareMembers(_)
-                | AnyGroupRequest::ListGroupSettings(_)
-                | AnyGroupRequest::AlterGroupSettings(_)
-        ),
-        _ => false,
-    }
-}
-
-/// Whether the request must not wait for a leader: by then its client may have left and committed newer
-/// offsets elsewhere, or begun another transaction.
-fn must_not_wait(request: &AnyRequest) -> bool {
-    matches!(
-        request,
-        AnyRequest::Groups(AnyGroupRequest::CommitOffsets(_) | AnyGroupRequest::ClearOffsets(_))
-            | AnyRequest::InitTransactions(_)
-            | AnyRequest::AddToTransaction(_)
-            | AnyRequest::StageOffsets(_)
-            | AnyRequest::EndTransaction(_)
-    )
 }
 
 fn no_leader() -> Error {

@@ -1,46 +1,15 @@
 //! The RPC requests and their responses: plain values that can be sent between cores and nodes. Each request
 //! type determines its response type. Errors are the engine's, and each protocol maps their codes to its own.
-//! A new request needs a row in the table below, a kind number in `codec.rs` and a handler in
-//! `flumen-service`.
+//! `kinds.rs` has the table that pairs them.
 
-use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
-use crate::compaction::{Compact, DescribeCompaction};
-use crate::drive::{DescribeDrive, DriveReport};
 use crate::fetch::FetchId;
-use crate::health::DescribeHealth;
-use crate::isr::{OutOfSync, OutOfSyncReport};
-use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
-use crate::mirror::{
-    CheckSource, CopyReport, DescribeCopies, MirrorAdmin, ReadFinishedJobs, StoreFinishedJobs,
-};
-use crate::queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, MarkStarted,
-    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
-};
-use crate::security::{ChangeSecurity, SecurityChanged};
-use crate::share::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, CloseShareSession, CountShared,
-    ExtendLocks, QuarantineWorker, ResetShared,
-};
-use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
-use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
-use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
-use flumen_engine::open_transactions::OpenTransaction;
-use flumen_engine::producers::ProducerState;
-use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
-use flumen_engine::share_partitions::{FinishedPage, JobPage};
-use flumen_engine::shares::{HeldJobs, QuarantineStatus};
-use flumen_engine::tiering::api::{TaskResult, TierReport};
-use flumen_engine::{Acks, Appended, CompactedChunk, ReadFrom, Records, groups};
+use flumen_engine::{Acks, Appended, ReadFrom};
 use flumen_io::Mono;
-use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
-use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::topic::Change;
-use flumen_model::node::transaction_report::{TransactionReport, TransactionSummary};
-use flumen_model::node::transactions::{AbortedTransaction, Isolation, ProducerEpoch, TransactionNumber};
-use flumen_model::{NodeId, Offset, ProducerId, RaftGroupId, Result, UnixMillis};
+use flumen_model::node::transactions::{AbortedTransaction, Isolation};
+use flumen_model::{NodeId, Offset, RaftGroupId, Result};
 use rkyv::with::Skip;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::time::Duration;
@@ -333,140 +302,4 @@ pub struct ReaderHeartbeat {
     pub reader: u64,
     /// False unregisters the reader.
     pub is_active: bool,
-}
-
-/// A request type with its response type.
-pub trait Request: Into<AnyRequest> + 'static {
-    /// The response to a successful request.
-    type Response: 'static;
-
-    /// Extracts this request's response.
-    ///
-    /// # Panics
-    /// If it is the response to another kind of request.
-    fn from_any(response: AnyResponse) -> Self::Response;
-}
-
-macro_rules! requests {
-    ($($name:ident($request:ty) -> $response:ty;)*) => {
-        /// A request of any kind.
-        #[derive(Clone, Debug)]
-        pub enum AnyRequest { $(#[doc = concat!("See [`", stringify!($request), "`].")] $name($request),)* }
-
-        /// A response of any kind.
-        #[derive(Debug)]
-        pub enum AnyResponse {
-            $(#[doc = concat!("The response to [`", stringify!($request), "`].")] $name($response),)*
-        }
-
-        $(
-            impl From<$request> for AnyRequest {
-                fn from(request: $request) -> AnyRequest {
-                    AnyRequest::$name(request)
-                }
-            }
-
-            impl Request for $request {
-                type Response = $response;
-
-                fn from_any(response: AnyResponse) -> $response {
-                    match response {
-                        AnyResponse::$name(response) => response,
-                        other => unreachable!("the response does not match its request: {other:?}"),
-                    }
-                }
-            }
-        )*
-    };
-}
-
-requests! {
-    // Handled by the shard of a partition.
-    Append(Append) -> AppendsDone;
-    Fetch(Fetch) -> Vec<Result<FetchedPart>>;
-    CompleteFetch(CompleteFetch) -> ();
-    AwaitParked(AwaitParked) -> ();
-    OffsetsByTime(OffsetsByTime) -> Vec<Result<(Option<Offset>, UnixMillis)>>;
-    EpochEnds(EpochEnds) -> Vec<Result<Option<(u32, Offset)>>>;
-    DeleteRecords(DeleteRecords) -> Vec<Result<Offset>>;
-    LeaderEpochs(LeaderEpochs) -> Vec<Result<u32>>;
-    DiskBytes(DiskBytes) -> Vec<Result<u64>>;
-    DescribeDrive(DescribeDrive) -> DriveReport;
-    Producers(Producers) -> Vec<Result<Vec<ProducerState>>>;
-    TransferLeadership(TransferLeadership) -> ();
-    DescribePartitions(DescribePartitions) -> Vec<Result<PartitionDescription>>;
-    FetchSnapshot(FetchSnapshot) -> Bytes;
-    MissingRecords(MissingRecords) -> Records;
-    Acquire(Acquire) -> AcquiredRecords;
-    Acknowledge(Acknowledge) -> ();
-    LeaveQueue(LeaveQueue) -> ();
-    CloseShareSession(CloseShareSession) -> ();
-    ExtendLocks(ExtendLocks) -> bool;
-    AnnounceRenewal(AnnounceRenewal) -> ();
-    QuarantineWorker(QuarantineWorker) -> QuarantineStatus;
-    MarkUnconfirmed(MarkUnconfirmed) -> ();
-    ReportRenewalLag(ReportRenewalLag) -> ();
-    MarkStarted(MarkStarted) -> ();
-    CountQueues(CountQueues) -> Vec<Result<QueueStatus>>;
-    AcquireShared(AcquireShared) -> AcquireOutcome;
-    AcknowledgeShared(AcknowledgeShared) -> ();
-    CountShared(CountShared) -> Vec<Result<Option<QueueStatus>>>;
-    ResetShared(ResetShared) -> Vec<Result<()>>;
-    ReplicaReport(ReplicaReportScope) -> Vec<ReplicaReport>;
-    ElectPreferred(ElectPreferred) -> Vec<Result<()>>;
-    ForceReconfigure(ForceReconfigure) -> ();
-    PollLeaderships(PollLeaderships) -> NodeLeaderships;
-    OutOfSync(OutOfSync) -> OutOfSyncReport;
-    DescribeHealth(DescribeHealth) -> Vec<Result<HealthReport>>;
-    EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>;
-    CommittedEnds(CommittedEnds) -> Vec<Result<Offset>>;
-    PreviewRetention(PreviewRetention) -> Vec<Result<Offset>>;
-    DescribeGaps(DescribeGaps) -> Vec<Result<Vec<(Offset, Offset)>>>;
-    CompactedRecords(CompactedRecords) -> CompactedChunk;
-    HoldRecords(HoldRecords) -> Option<(u64, u64)>;
-    Compact(Compact) -> Vec<Result<(Offset, Offset)>>;
-    DescribeCompaction(DescribeCompaction) -> Vec<Result<CompactionReport>>;
-    JoinTransaction(JoinTransaction) -> ();
-    WriteMarkers(WriteMarkers) -> Vec<Result<()>>;
-    OpenTransactions(OpenTransactions) -> Vec<Result<Vec<OpenTransaction>>>;
-    DescribeCopies(DescribeCopies) -> Vec<Result<CopyReport>>;
-    DescribeTiers(DescribeTiers) -> Vec<Result<TierReport>>;
-    RunTierTask(RunTierTask) -> Vec<Result<Option<TaskResult>>>;
-    CountJobs(CountJobs) -> Vec<Result<(QueueStatus, HeldJobs)>>;
-    ScanJobs(ScanJobs) -> JobPage;
-    DescribeDelivery(DescribeDelivery) -> (bool, u8);
-    ReleaseUnreachable(ReleaseUnreachable) -> u64;
-    ReadFinishedJobs(ReadFinishedJobs) -> FinishedPage;
-    StoreFinishedJobs(StoreFinishedJobs) -> (u64, u64);
-    // Handled by shard 0 of any node.
-    CheckSource(CheckSource) -> ();
-    CheckStore(CheckStore) -> ();
-    ExchangeDefaults(DefaultsRequest) -> DefaultsResponse;
-    // Handled by the controller.
-    AdminOperation(AdminOperation) -> ReassignmentProgress;
-    Reassign(Reassign) -> Vec<Result<()>>;
-    ReaderHeartbeat(ReaderHeartbeat) -> u64;
-    CreateTopic(CreateTopic) -> ();
-    GrowTopic(GrowTopic) -> ();
-    AlterTopic(AlterTopic) -> ();
-    DeleteTopic(DeleteTopic) -> ();
-    NewProducer(NewProducer) -> ProducerId;
-    ChangeMetadata(ChangeMetadata) -> ();
-    MetadataVersion(MetadataVersion) -> u64;
-    ChangeSecurity(ChangeSecurity) -> SecurityChanged;
-    MirrorAdmin(MirrorAdmin) -> String;
-    // Handled by the transaction coordinator.
-    InitTransactions(InitTransactions) -> ProducerEpoch;
-    AddToTransaction(AddToTransaction) -> TransactionNumber;
-    StageOffsets(StageOffsets) -> ();
-    EndTransaction(EndTransaction) -> ProducerEpoch;
-    AbortTransaction(AbortTransaction) -> ();
-    FindOrphans(FindOrphans) -> Vec<TransactionNumber>;
-    ListTransactions(ListTransactions) -> Vec<TransactionSummary>;
-    DescribeTransaction(DescribeTransaction) -> TransactionReport;
-    FetchStableOffsets(FetchStableOffsets) -> StableOffsets;
-    HoldMarkers(HoldMarkers) -> u64;
-    ReleaseMarkers(ReleaseMarkers) -> bool;
-    // Handled by the group coordinator.
-    Groups(groups::AnyGroupRequest) -> groups::AnyGroupResponse;
 }

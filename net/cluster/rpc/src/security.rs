@@ -9,6 +9,12 @@ use rkyv::{Archive, Deserialize, Serialize};
 #[derive(Clone, Debug)]
 pub struct ChangeSecurity(pub SecurityChange);
 
+impl ChangeSecurity {
+    pub(crate) fn is_idempotent(&self) -> bool {
+        self.0.is_idempotent()
+    }
+}
+
 /// The response to [`ChangeSecurity`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecurityChanged {

@@ -1,9 +1,10 @@
 //! Requests to partitions on behalf of a Kafka share group. They mirror those in `queue.rs`, which always use
 //! the queue's own share group.
 
+use crate::kinds::Request;
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, QueueStatus};
 use crate::remote::is_retriable;
-use crate::request::{CompleteFetch, Request};
+use crate::request::CompleteFetch;
 use crate::router::Router;
 use flumen_engine::PartitionName;
 use flumen_engine::metadata::MetadataView;

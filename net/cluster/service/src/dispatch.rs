@@ -1,6 +1,5 @@
-//! The table that maps each RPC request to its handler, in the shard service or in a role of shard 0.
-//! The `reads` first wait until every acknowledged record is readable. A fetch does that itself, to save an
-//! allocation.
+//! The call of each RPC request's handler, in the shard service or in a role of shard 0. It is generated from
+//! the table in `net/cluster/rpc/src/kinds.rs`, whose sections name the receivers.
 
 use crate::ShardService;
 use flumen_engine::Shard;
@@ -12,14 +11,23 @@ use std::rc::Rc;
 
 macro_rules! dispatch {
     (
-        reads { $($read_kind:ident => $read_handler:ident,)* }
-        shard { $($kind:ident => $handler:ident,)* }
-        $($role:ident { $($role_kind:ident => $role_handler:ident,)* })*
+        appends { $_append:literal Append -> $_appended:ty => $append:ident [$($_ordered:tt)*]; }
+        reads { $(
+            $_read:literal $read_kind:ident -> $_read_response:ty => $read_handler:ident $([$($_r:tt)*])?;
+        )* }
+        shard { $($_number:literal $kind:ident -> $_response:ty => $handler:ident $([$($_s:tt)*])?;)* }
+        $($role:ident { $(
+            $_role:literal $role_kind:ident -> $_role_response:ty => $role_handler:ident $([$($_p:tt)*])?;
+        )* })*
+        @groups $_groups:tt
     ) => {
         #[inline]
         fn dispatch<B: IoBackend>(service: Rc<ShardService<B>>, request: AnyRequest) -> PendingResponse<B> {
             match request {
-                AnyRequest::Append(request) => service.append(request),
+                AnyRequest::Append(request) => service.$append(request),
+                AnyRequest::Groups(request) => {
+                    PendingResponse::boxed(service.coordinator_request(request), AnyResponse::Groups)
+                }
                 $(AnyRequest::$read_kind(request) => {
                     let shard = service.shard.clone();
                     let response = Box::pin(service.$read_handler(request));
@@ -43,100 +51,7 @@ macro_rules! dispatch {
     };
 }
 
-dispatch! {
-    reads {
-        OffsetsByTime => offsets_by_time,
-        EpochEnds => epoch_ends,
-        EpochsAt => epochs_at,
-        CommittedEnds => committed_ends,
-        DescribeGaps => describe_gaps,
-        PreviewRetention => preview_retention,
-        DeleteRecords => delete_records,
-        Producers => producers,
-        DescribePartitions => describe,
-        FetchSnapshot => fetch_snapshot,
-        CountQueues => count_queues,
-        CountJobs => count_jobs,
-        ScanJobs => scan_jobs,
-        DescribeDelivery => describe_delivery,
-        MarkUnconfirmed => mark_unconfirmed,
-        ReportRenewalLag => report_renewal_lag,
-        MarkStarted => mark_started,
-        ReleaseUnreachable => release_unreachable,
-        ReadFinishedJobs => read_finished_jobs,
-        StoreFinishedJobs => store_finished_jobs,
-        CountShared => count_shared,
-        ResetShared => reset_shared,
-        Compact => compact,
-        OpenTransactions => open_transactions,
-    }
-    shard {
-        Fetch => fetch,
-        CompleteFetch => complete_fetch,
-        AwaitParked => await_parked,
-        LeaderEpochs => leader_epochs,
-        DiskBytes => disk_bytes,
-        DescribeDrive => describe_drive,
-        TransferLeadership => transfer_leadership,
-        DescribeHealth => describe_health,
-        MissingRecords => missing_records,
-        CompactedRecords => compacted_records,
-        HoldRecords => hold_records,
-        Acquire => acquire,
-        AcquireShared => acquire_shared,
-        Acknowledge => acknowledge,
-        LeaveQueue => leave_queue,
-        CloseShareSession => close_share_session,
-        ExtendLocks => extend_locks,
-        AnnounceRenewal => announce_renewal,
-        QuarantineWorker => quarantine_worker,
-        AcknowledgeShared => acknowledge_shared,
-        ReplicaReport => replica_report,
-        ElectPreferred => elect,
-        ForceReconfigure => force_reconfigure,
-        PollLeaderships => leaderships,
-        OutOfSync => out_of_sync,
-        DescribeCompaction => describe_compaction,
-        ExchangeDefaults => exchange_defaults,
-        Groups => coordinator_request,
-        JoinTransaction => join_transaction,
-        WriteMarkers => write_markers,
-        CheckStore => check_store,
-        DescribeTiers => describe_tiers,
-        RunTierTask => run_tier_task,
-    }
-    transactions {
-        InitTransactions => init,
-        AddToTransaction => add,
-        StageOffsets => stage_offsets,
-        EndTransaction => end,
-        AbortTransaction => abort,
-        FindOrphans => find_orphans,
-        ListTransactions => list,
-        DescribeTransaction => describe,
-        FetchStableOffsets => fetch_stable_offsets,
-        HoldMarkers => hold_markers,
-        ReleaseMarkers => release_markers,
-    }
-    mirrors {
-        DescribeCopies => describe_copies,
-        CheckSource => check_source,
-        MirrorAdmin => admin,
-    }
-    controller {
-        AdminOperation => admin_operation,
-        Reassign => reassign,
-        ReaderHeartbeat => reader_heartbeat,
-        CreateTopic => create_topic,
-        GrowTopic => grow_topic,
-        AlterTopic => alter_topic,
-        DeleteTopic => delete_topic,
-        NewProducer => new_producer,
-        ChangeMetadata => change_metadata,
-        MetadataVersion => metadata_version,
-        ChangeSecurity => change_security,
-    }
-}
+flumen_rpc::with_rpc_kinds!(dispatch);
 
 impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
     fn shard(&self) -> &Rc<Shard<B>> {

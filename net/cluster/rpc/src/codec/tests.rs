@@ -1,17 +1,17 @@
-//! Tests of the RPC codec: golden bytes for some kinds, round trips for all, and rejected frames.
+//! Tests of the RPC codec: the recorded bytes of every kind, and rejected frames.
 
 use super::*;
-use crate::fuzz_targets::{NOW, samples};
-use crate::request::{Append, LeaderEpochs, NewProducer};
+use crate::fuzz_targets::{NOW, RecordedFrame, recorded_frames};
+use crate::kinds::{KINDS, Properties};
+use crate::{Append, ChangeSecurity, LeaderEpochs, NewProducer};
 use bytes::BytesMut;
 use flumen_engine::Acks;
-use flumen_engine::groups::ListGroups;
+use flumen_engine::groups::{AnyGroupRequest, ListGroups};
+use flumen_engine::security::SecurityChange;
 use flumen_model::RaftGroupId;
+use std::collections::BTreeSet;
 
 const ID: u64 = 0x0102;
-
-/// A request and a response of each kind, as encoded by the first release with clusters.
-const FIRST_RELEASE: &str = include_str!("first_release.txt");
 
 fn joined(frame: Vec<Bytes>) -> Bytes {
     frame.concat().into()
@@ -61,43 +61,50 @@ fn requests_and_responses_match_their_golden_bytes() {
     assert_eq!(joined(refused)[..], [&header(0, 9)[..], &[2], b"later\xff\xff\xff"].concat());
 }
 
+fn kind_of(frame: &[u8]) -> u16 {
+    u16::from_le_bytes([frame[8], frame[9]])
+}
+
 #[test]
-fn frames_of_the_first_release_round_trip_unchanged() {
-    for line in FIRST_RELEASE.lines() {
-        let (what, hex) = line.split_once(' ').unwrap();
-        let (_, hex) = hex.split_once(' ').unwrap();
-        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-        let expected: Bytes = (0..hex.len()).step_by(2).map(byte).collect();
-        let again = match what {
-            "request" => {
-                let (id, request) = AnyRequest::decode(expected.clone()).unwrap();
-                joined(request.expect(line).encode(id).unwrap())
-            }
-            _ => {
-                let kind = u16::from_le_bytes([expected[8], expected[9]]);
-                let (id, response) = AnyResponse::decode(expected.clone(), NOW, |_| Some(kind)).unwrap();
-                joined(AnyResponse::encode(Ok(response.expect(line)), id))
-            }
+fn recorded_frames_decode_to_their_values_and_encode_to_the_same_bytes() {
+    for RecordedFrame { is_request, bytes, value } in recorded_frames() {
+        let (decoded, encoded) = if is_request {
+            let (id, request) = AnyRequest::decode(bytes.clone()).unwrap();
+            let request = request.expect(value);
+            assert_eq!(request.kind(), kind_of(&bytes), "{value}");
+            (format!("{request:?}"), request.encode(id).unwrap())
+        } else {
+            let (id, response) = AnyResponse::decode(bytes.clone(), NOW, |_| Some(kind_of(&bytes))).unwrap();
+            let response = response.expect(value);
+            (format!("{response:?}"), AnyResponse::encode(Ok(response), id))
         };
-        assert_eq!(again, expected, "{line}");
+        assert_eq!(decoded, value, "after a rename, change the text in frames.txt, but never its bytes");
+        assert_eq!(joined(encoded), bytes, "{value}");
     }
 }
 
 #[test]
-fn all_requests_and_responses_round_trip() {
-    for seed in 0..300 {
-        for (request, response) in samples(seed) {
-            let expected = format!("{request:?}");
-            let (id, read) = AnyRequest::decode(joined(request.encode(seed).unwrap())).unwrap();
-            assert_eq!((id, format!("{:?}", read.unwrap())), (seed, expected));
-
-            let expected = format!("{response:?}");
-            let frame = joined(AnyResponse::encode(Ok(response), seed));
-            let kind = u16::from_le_bytes([frame[8], frame[9]]);
-            let (id, read) = AnyResponse::decode(frame, NOW, |_| Some(kind)).unwrap();
-            assert_eq!((id, format!("{:?}", read.unwrap())), (seed, expected));
-        }
+fn every_kind_has_a_recorded_request_and_response() {
+    let recorded = BTreeSet::from_iter(recorded_frames().map(|one| (kind_of(&one.bytes), one.is_request)));
+    for &kind in KINDS {
+        assert!(
+            recorded.contains(&(kind, true)) && recorded.contains(&(kind, false)),
+            "add an encoded request and response of kind {kind} to frames.txt"
+        );
     }
+}
+
+#[test]
+fn a_request_has_the_properties_of_its_row() {
+    let of = |request: AnyRequest| request.properties();
+    let none = Properties::default();
+    assert_eq!(of(LeaderEpochs(Vec::new()).into()), none);
+    assert_eq!(of(NewProducer.into()), Properties { idempotent: true, ..none });
+    let list = AnyGroupRequest::from(ListGroups);
+    assert_eq!(of(list.into()), Properties { ordered: true, idempotent: true, ..none });
+    let create = ChangeSecurity(SecurityChange::CreateAcls(Vec::new()));
+    let delete = ChangeSecurity(SecurityChange::DeleteUser { name: "alice".into() });
+    assert_eq!([create, delete].map(|change| of(change.into()).idempotent), [true, false]);
 }
 
 #[test]

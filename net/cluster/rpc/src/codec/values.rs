@@ -1,72 +1,35 @@
 //! The encoding of each RPC value. A value travels as a description (its fields, as a checked rkyv archive)
 //! followed by its record batches, which are never copied into the archive.
 
-use super::{RelayTarget, RpcFrame, malformed};
-use crate::ReaderHeartbeat;
-use crate::cluster::{ElectPreferred, ForceReconfigure, Reassign};
-use crate::compaction::{Compact, DescribeCompaction};
-use crate::drive::{DescribeDrive, DriveReport};
-use crate::health::DescribeHealth;
-use crate::isr::{OutOfSync, OutOfSyncReport};
-use crate::leadership_updates::{NodeLeaderships, PollLeaderships};
-use crate::mirror::{
-    CheckSource, CopyReport, DescribeCopies, MirrorAdmin, ReadFinishedJobs, StoreFinishedJobs,
+use super::{RpcFrame, malformed};
+use crate::{
+    AcquireOutcome, AcquiredRecords, Append, AppendsDone, ChangeMetadata, ChangeSecurity, Fetch, FetchedPart,
 };
-use crate::queue::{
-    Acknowledge, Acquire, AcquiredRecords, CountJobs, CountQueues, DescribeDelivery, LeaveQueue, MarkStarted,
-    MarkUnconfirmed, QueueStatus, ReleaseUnreachable, ReportRenewalLag, ScanJobs,
-};
-use crate::request::{
-    AlterTopic, Append, AppendsDone, AwaitParked, ChangeMetadata, CommittedEnds, CompactedRecords,
-    CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic, DescribeGaps, DescribePartitions, DiskBytes,
-    EpochEnds, EpochsAt, Fetch, FetchSnapshot, FetchedPart, GrowTopic, HoldRecords, LeaderEpochs,
-    MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription, PreviewRetention,
-    Producers, TransferLeadership,
-};
-use crate::security::{ChangeSecurity, SecurityChanged};
-use crate::share::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, CloseShareSession, CountShared,
-    ExtendLocks, QuarantineWorker, ResetShared,
-};
-use crate::tiering::{CheckStore, DescribeTiers, RunTierTask};
-use crate::transactions::*;
 use bytes::{Bytes, BytesMut};
-use flumen_engine::groups::{
-    AlterGroupSettings, AlterShareGroup, AuthenticatedHeartbeat, ClearOffsets, CommitOffsets,
-    CommittedOffset, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus,
-    DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
-    GroupDescription, GroupListing, Heartbeat, HeartbeatOutage, HeartbeatResponse, JoinGroup, JoinResponse,
-    LeaveGroup, ListConsumerGroups, ListGroupSettings, ListGroups, ListLiveShareMembers, ShareGroup,
-    ShareGroupDescription, ShareHeartbeat, ShareMemberLiveness, ShareMemberStatus, SyncGroup, SyncResponse,
-};
-use flumen_engine::health::HealthReport;
 use flumen_engine::metadata::Command;
-use flumen_engine::open_transactions::OpenTransaction;
-use flumen_engine::producers::ProducerState;
-use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
-use flumen_engine::share_partitions::{FinishedPage, JobPage};
 use flumen_engine::shares::Acquired;
-use flumen_engine::shares::{HeldJobs, QuarantineStatus};
-use flumen_engine::tiering::api::{TaskResult, TierReport};
 use flumen_engine::{Acks, Appended, CompactedChunk, Records};
 use flumen_io::Mono;
-use flumen_model::cluster::{AdminOperation, ReassignmentProgress, ReplicaReport, ReplicaReportScope};
-use flumen_model::node::compaction_report::CompactionReport;
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
-use flumen_model::node::transaction_report::{TransactionReport, TransactionSummary};
-use flumen_model::node::transactions::{ProducerEpoch, TransactionNumber};
-use flumen_model::{Code, Error, Offset, ProducerId, RaftGroupId, Result, UnixMillis};
-use rkyv::api::high::to_bytes_in;
-use rkyv::from_bytes;
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
+use rkyv::api::high::{HighDeserializer, HighSerializer, HighValidator, to_bytes_in};
+use rkyv::bytecheck::CheckBytes;
 use rkyv::rancor::Failure;
+use rkyv::ser::allocator::ArenaHandle;
+use rkyv::{Archive, Deserialize, Serialize, from_bytes};
+use std::marker::PhantomData;
 
-/// A value that can be sent between nodes.
-pub(super) trait Codec: Sized {
+/// The encoding of a `T`. `Codec::<T>::encode` and `decode` are the hand-written functions below if `T` has
+/// them, since Rust prefers those to a trait's. Otherwise they are those of [`Derived`].
+pub(crate) struct Codec<T>(PhantomData<T>);
+
+/// The encoding of a value that is only an archive.
+pub(crate) trait Derived<T> {
     /// Appends the value's description to `buffer`, and its record batches to `records`.
-    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8>;
+    fn encode(value: T, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8>;
 
     /// Decodes the value from a received frame.
-    fn decode(from: &RpcFrame) -> Result<Self>;
+    fn decode(from: &RpcFrame) -> Result<T>;
 }
 
 /// Appends the archive of a value to a buffer.
@@ -83,62 +46,18 @@ macro_rules! unarchive {
     };
 }
 
-macro_rules! archived {
-    ($($type:ty,)*) => { $(
-        impl Codec for $type {
-            fn encode(self, buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
-                archive!(&self, buffer)
-            }
+impl<T> Derived<T> for Codec<T>
+where
+    T: Archive + for<'a> Serialize<HighSerializer<Vec<u8>, ArenaHandle<'a>, Failure>>,
+    T::Archived: for<'a> CheckBytes<HighValidator<'a, Failure>> + Deserialize<T, HighDeserializer<Failure>>,
+{
+    fn encode(value: T, buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
+        archive!(&value, buffer)
+    }
 
-            fn decode(from: &RpcFrame) -> Result<Self> {
-                unarchive!($type, from)
-            }
-        }
-    )* };
-}
-
-archived! {
-    // Requests.
-    RelayTarget, AwaitParked,
-    CompleteFetch, OffsetsByTime, EpochEnds, DeleteRecords, LeaderEpochs, DiskBytes, Producers,
-    CreateTopic, GrowTopic, AlterTopic, DeleteTopic, NewProducer, TransferLeadership, DescribePartitions,
-    MetadataVersion,
-    FetchSnapshot, MissingRecords, CompactedRecords, Acquire, Acknowledge, LeaveQueue, CountQueues,
-    JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
-    DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
-    AcquireShared, AcknowledgeShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups,
-    AlterShareGroup,
-    ReplicaReportScope, ElectPreferred, ForceReconfigure, PollLeaderships, OutOfSync, AdminOperation,
-    Reassign, ReaderHeartbeat,
-    DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings, AuthenticatedHeartbeat,
-    Compact, DescribeCompaction,
-    CommittedEnds, DescribeDrive, DescribeHealth, HoldRecords,
-    JoinTransaction, WriteMarkers, OpenTransactions, InitTransactions, AddToTransaction, StageOffsets,
-    EndTransaction,
-    AbortTransaction, FindOrphans, ListTransactions, DescribeTransaction, FetchStableOffsets, HoldMarkers,
-    ReleaseMarkers,
-    DescribeCopies, CheckSource, MirrorAdmin, CheckStore, DescribeTiers, CountJobs, RunTierTask, DescribeGaps,
-    ScanJobs, PreviewRetention, ReadFinishedJobs, StoreFinishedJobs, CloseShareSession, DescribeDelivery,
-    ExtendLocks, ShareMemberLiveness, ListLiveShareMembers, AnnounceRenewal, ReleaseUnreachable,
-    QuarantineWorker, MarkUnconfirmed, ReportRenewalLag, MarkStarted,
-    // Responses.
-    QuarantineStatus, JobPage, FinishedPage, (u64, u64), (bool, u8), (ShareMemberStatus, HeartbeatOutage),
-    (Vec<(String, ShareMemberStatus)>, HeartbeatOutage),
-    String, Vec<Result<CopyReport>>, Vec<Result<TierReport>>, Vec<Result<(QueueStatus, HeldJobs)>>,
-    Vec<Result<Option<TaskResult>>>, Vec<Result<Vec<(Offset, Offset)>>>,
-    bool, ProducerEpoch, TransactionNumber, Vec<TransactionNumber>, Vec<TransactionSummary>,
-    TransactionReport,
-    Option<(u64, u64)>, StableOffsets, Vec<Result<Vec<OpenTransaction>>>,
-    Vec<Result<(Offset, Offset)>>, Vec<Result<CompactionReport>>, Vec<Result<HealthReport>>,
-    DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
-    Vec<ReplicaReport>, DriveReport, NodeLeaderships, OutOfSyncReport, ReassignmentProgress, SecurityChanged,
-    Error, (), u64, ProducerId, JoinResponse, SyncResponse, HeartbeatResponse,
-    Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,
-    Vec<Result<u32>>, Vec<Result<PartitionDescription>>, Vec<Result<QueueStatus>>, Vec<Result<u64>>,
-    Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,
-    Vec<CommittedOffset>, Vec<GroupListing>, Vec<Result<GroupDescription>>,
-    Vec<(Box<str>, ConsumerStatus)>, Vec<Result<ConsumerGroupDescription>>,
-    Vec<Result<Option<QueueStatus>>>, Vec<Result<ShareGroupDescription>>, ShareGroup,
+    fn decode(from: &RpcFrame) -> Result<T> {
+        unarchive!(T, from)
+    }
 }
 
 /// Splits `bytes` bytes off the front of the received records.
@@ -150,9 +69,9 @@ fn split_off_front(records: &mut Bytes, bytes: u32) -> Result<Bytes> {
 /// The partitions with the sizes of their batches, and the acks level.
 type AppendDescription = (Vec<(RaftGroupId, u32)>, u8);
 
-impl Codec for Append {
-    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
-        let acks = match self.acks {
+impl Codec<Append> {
+    pub(crate) fn encode(value: Append, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+        let acks = match value.acks {
             Acks::None => 0,
             Acks::Leader => 1,
             Acks::Quorum => 2,
@@ -161,7 +80,7 @@ impl Codec for Append {
                 3
             }
         };
-        let batches = self.batches.into_iter().map(|(raft_group, batch)| {
+        let batches = value.batches.into_iter().map(|(raft_group, batch)| {
             let bytes = batch.len() as u32;
             records.push(batch.freeze());
             (raft_group, bytes)
@@ -170,7 +89,7 @@ impl Codec for Append {
         archive!(&description, buffer)
     }
 
-    fn decode(from: &RpcFrame) -> Result<Append> {
+    pub(crate) fn decode(from: &RpcFrame) -> Result<Append> {
         let (batches, acks) = unarchive!(AppendDescription, from)?;
         let mut records = from.records.clone();
         let acks = match acks {
@@ -193,18 +112,18 @@ impl Codec for Append {
 /// the ack.
 type AppendsDoneDescription = (Vec<Result<(Offset, Option<UnixMillis>, Offset)>>, u64);
 
-impl Codec for AppendsDone {
-    fn encode(self, buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
-        let results = self.results.into_iter().map(|result| {
+impl Codec<AppendsDone> {
+    pub(crate) fn encode(value: AppendsDone, buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
+        let results = value.results.into_iter().map(|result| {
             result
                 .map(|Appended { base_offset, append_time, log_start }| (base_offset, append_time, log_start))
         });
-        let took = self.durable.since(self.accepted).as_nanos() as u64;
+        let took = value.durable.since(value.accepted).as_nanos() as u64;
         let description: AppendsDoneDescription = (results.collect(), took);
         archive!(&description, buffer)
     }
 
-    fn decode(from: &RpcFrame) -> Result<AppendsDone> {
+    pub(crate) fn decode(from: &RpcFrame) -> Result<AppendsDone> {
         let (results, took) = unarchive!(AppendsDoneDescription, from)?;
         let results = results.into_iter().map(|result| {
             // rkyv does not preserve this code.
@@ -223,16 +142,16 @@ impl Codec for AppendsDone {
     }
 }
 
-impl Codec for Fetch {
+impl Codec<Fetch> {
     /// Caps the size limits to what a response between nodes can hold.
-    fn encode(mut self, buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
-        self.bytes_max = self.bytes_max.min(PEER_FETCH_BYTES_MAX);
-        self.bytes_min = self.bytes_min.min(PEER_FETCH_BYTES_MAX);
-        self.parts.iter_mut().for_each(|part| part.bytes_max = part.bytes_max.min(PEER_FETCH_BYTES_MAX));
-        archive!(&self, buffer)
+    pub(crate) fn encode(mut value: Fetch, buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
+        value.bytes_max = value.bytes_max.min(PEER_FETCH_BYTES_MAX);
+        value.bytes_min = value.bytes_min.min(PEER_FETCH_BYTES_MAX);
+        value.parts.iter_mut().for_each(|part| part.bytes_max = part.bytes_max.min(PEER_FETCH_BYTES_MAX));
+        archive!(&value, buffer)
     }
 
-    fn decode(from: &RpcFrame) -> Result<Fetch> {
+    pub(crate) fn decode(from: &RpcFrame) -> Result<Fetch> {
         unarchive!(Fetch, from)
     }
 }
@@ -240,9 +159,13 @@ impl Codec for Fetch {
 /// High watermark, log start offset, whether the result is truncated, and the size of each run of batches.
 type FetchedDescription = Vec<Result<(Offset, Offset, bool, Vec<u32>)>>;
 
-impl Codec for Vec<Result<FetchedPart>> {
-    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
-        let parts = self.into_iter().map(|part| {
+impl Codec<Vec<Result<FetchedPart>>> {
+    pub(crate) fn encode(
+        value: Vec<Result<FetchedPart>>,
+        buffer: Vec<u8>,
+        records: &mut Vec<Bytes>,
+    ) -> Vec<u8> {
+        let parts = value.into_iter().map(|part| {
             part.map(|part| {
                 let runs = part.records.iter().map(|run| run.len() as u32).collect();
                 records.extend(part.records);
@@ -253,7 +176,7 @@ impl Codec for Vec<Result<FetchedPart>> {
         archive!(&description, buffer)
     }
 
-    fn decode(from: &RpcFrame) -> Result<Vec<Result<FetchedPart>>> {
+    pub(crate) fn decode(from: &RpcFrame) -> Result<Vec<Result<FetchedPart>>> {
         let mut records = from.records.clone();
         let mut parts = Vec::new();
         for part in unarchive!(FetchedDescription, from)? {
@@ -279,25 +202,25 @@ impl Codec for Vec<Result<FetchedPart>> {
     }
 }
 
-impl Codec for Bytes {
-    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
-        records.push(self);
+impl Codec<Bytes> {
+    pub(crate) fn encode(value: Bytes, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+        records.push(value);
         buffer
     }
 
-    fn decode(from: &RpcFrame) -> Result<Bytes> {
+    pub(crate) fn decode(from: &RpcFrame) -> Result<Bytes> {
         Ok(from.records.clone())
     }
 }
 
-impl Codec for Records {
-    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
-        let runs: Vec<u32> = self.runs.iter().map(|run| run.len() as u32).collect();
-        records.extend(self.runs);
-        archive!(&(self.end, runs), buffer)
+impl Codec<Records> {
+    pub(crate) fn encode(value: Records, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+        let runs: Vec<u32> = value.runs.iter().map(|run| run.len() as u32).collect();
+        records.extend(value.runs);
+        archive!(&(value.end, runs), buffer)
     }
 
-    fn decode(from: &RpcFrame) -> Result<Records> {
+    pub(crate) fn decode(from: &RpcFrame) -> Result<Records> {
         let mut records = from.records.clone();
         let (end, runs) = unarchive!((Offset, Vec<u32>), from)?;
         let runs =
@@ -306,14 +229,17 @@ impl Codec for Records {
     }
 }
 
-impl Codec for CompactedChunk {
-    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
-        let runs: Vec<u32> = self.records.runs.iter().map(|run| run.len() as u32).collect();
-        records.extend(self.records.runs);
-        archive!(&(self.records.end, self.cleaned, self.horizon, self.up_to, self.stored_bytes, runs), buffer)
+impl Codec<CompactedChunk> {
+    pub(crate) fn encode(value: CompactedChunk, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+        let runs: Vec<u32> = value.records.runs.iter().map(|run| run.len() as u32).collect();
+        records.extend(value.records.runs);
+        archive!(
+            &(value.records.end, value.cleaned, value.horizon, value.up_to, value.stored_bytes, runs),
+            buffer
+        )
     }
 
-    fn decode(from: &RpcFrame) -> Result<CompactedChunk> {
+    pub(crate) fn decode(from: &RpcFrame) -> Result<CompactedChunk> {
         let mut records = from.records.clone();
         let (end, cleaned, horizon, up_to, stored_bytes, runs) =
             unarchive!((Offset, Offset, Offset, Offset, u64, Vec<u32>), from)?;
@@ -339,24 +265,24 @@ impl AcquiredRecords {
     }
 }
 
-impl Codec for AcquiredRecords {
-    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
-        archive!(&self.into_description(records), buffer)
+impl Codec<AcquiredRecords> {
+    pub(crate) fn encode(value: AcquiredRecords, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+        archive!(&value.into_description(records), buffer)
     }
 
-    fn decode(from: &RpcFrame) -> Result<AcquiredRecords> {
+    pub(crate) fn decode(from: &RpcFrame) -> Result<AcquiredRecords> {
         AcquiredRecords::of(unarchive!(AcquiredDescription, from)?, &mut from.records.clone())
     }
 }
 
-impl Codec for AcquireOutcome {
-    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+impl Codec<AcquireOutcome> {
+    pub(crate) fn encode(value: AcquireOutcome, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
         let acquired: Vec<AcquiredDescription> =
-            self.acquired.into_iter().map(|acquired| acquired.into_description(records)).collect();
-        archive!(&(acquired, self.refused), buffer)
+            value.acquired.into_iter().map(|acquired| acquired.into_description(records)).collect();
+        archive!(&(acquired, value.refused), buffer)
     }
 
-    fn decode(from: &RpcFrame) -> Result<AcquireOutcome> {
+    pub(crate) fn decode(from: &RpcFrame) -> Result<AcquireOutcome> {
         let mut records = from.records.clone();
         let (acquired, refused) = unarchive!((Vec<AcquiredDescription>, Vec<(RaftGroupId, Error)>), from)?;
         let acquired = acquired.into_iter().map(|buffer| AcquiredRecords::of(buffer, &mut records));
@@ -364,24 +290,24 @@ impl Codec for AcquireOutcome {
     }
 }
 
-impl Codec for ChangeMetadata {
-    fn encode(self, mut buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
-        buffer.extend_from_slice(&self.0.encode());
+impl Codec<ChangeMetadata> {
+    pub(crate) fn encode(value: ChangeMetadata, mut buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
+        buffer.extend_from_slice(&value.0.encode());
         buffer
     }
 
-    fn decode(from: &RpcFrame) -> Result<ChangeMetadata> {
+    pub(crate) fn decode(from: &RpcFrame) -> Result<ChangeMetadata> {
         Command::decode(&from.description).map(|command| ChangeMetadata(Box::new(command)))
     }
 }
 
-impl Codec for ChangeSecurity {
-    fn encode(self, mut buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
-        buffer.extend_from_slice(&Command::Security(self.0).encode());
+impl Codec<ChangeSecurity> {
+    pub(crate) fn encode(value: ChangeSecurity, mut buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
+        buffer.extend_from_slice(&Command::Security(value.0).encode());
         buffer
     }
 
-    fn decode(from: &RpcFrame) -> Result<ChangeSecurity> {
+    pub(crate) fn decode(from: &RpcFrame) -> Result<ChangeSecurity> {
         match Command::decode(&from.description)? {
             Command::Security(change) => Ok(ChangeSecurity(change)),
             _ => Err(malformed()),
