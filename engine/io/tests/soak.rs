@@ -19,6 +19,7 @@ use flumen_io::ring_backend::RingMachine;
 use flumen_io::{
     Access, Buf, Durability, File, IoBackend, Listener, Machine, Read, Receiver, Sender, Stream,
 };
+use std::assert_matches;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -94,7 +95,7 @@ async fn round_trips(stream: impl Stream, progress: Arc<Progress>) {
             buf.reserve(4096);
             let (read, back) = stream.read(buf).await;
             buf = back;
-            assert!(matches!(read, Ok(Read::Bytes(_))));
+            assert_matches!(read, Ok(Read::Bytes(_)));
         }
         count(&progress.echoes);
     }

@@ -6,6 +6,7 @@ use crate::local::join2;
 use crate::{Access, Buf, Durability, File, IoBackend, Listener, Machine, PathKind, Read, Stream};
 use bytes::{Bytes, BytesMut};
 use flumen_model::node::limits::BLOCK_BYTES;
+use std::assert_matches;
 use std::future::{Future, pending};
 use std::path::Path;
 use std::sync::Arc;
@@ -310,7 +311,7 @@ fn a_deadlock_is_an_error_that_names_the_waiting_tasks() {
     let main = |backend: MemBackend| async move { backend.spawn(waits_for_ever()).await };
     let error = MemMachine::new(world.clone(), 1).run(vec![main]).unwrap_err().to_string();
     assert!(error.contains("waits_for_ever") && error.contains("core 0"), "{error}");
-    assert!(matches!(world.last_run().unwrap().outcome, Outcome::Deadlock(tasks) if tasks.len() == 2));
+    assert_matches!(world.last_run().unwrap().outcome, Outcome::Deadlock(tasks) if tasks.len() == 2);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use super::*;
 use crate::records::Records;
 use bytes::Bytes;
 use proptest::prelude::*;
+use std::assert_matches;
 
 const ANY_SIZE: usize = BATCH_BYTES_HARD_MAX;
 
@@ -281,7 +282,7 @@ fn iteration_stops_at_malformed_bytes() {
     let mut run = Batches::new(&bytes);
     assert_eq!(run.by_ref().count(), 1);
     assert_eq!(run.position(), 84);
-    assert!(matches!(run.stop(), Some(Stop::Malformed(error)) if error.code == Code::InvalidBatch));
+    assert_matches!(run.stop(), Some(Stop::Malformed(error)) if error.code == Code::InvalidBatch);
 }
 
 #[test]

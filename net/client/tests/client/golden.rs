@@ -5,6 +5,7 @@ use flumen_client::core::connection::{Connection, Event};
 use flumen_client::core::outgoing::Outgoing;
 use flumen_client::model::{Code, Error, Offset, RaftGroupId, ShardId};
 use flumen_client::wire::*;
+use std::assert_matches;
 
 fn drain(out: &mut Outgoing) -> Vec<u8> {
     out.copy_to_bytes(out.remaining()).to_vec()
@@ -41,7 +42,7 @@ fn open() -> Connection {
     let mut connection = Connection::open("c", Some(ShardId(1))).unwrap();
     drain(connection.outgoing());
     give(&mut connection, &hello());
-    assert!(matches!(connection.next_event(), Ok(Some(Event::Opened(_)))));
+    assert_matches!(connection.next_event(), Ok(Some(Event::Opened(_))));
     connection
 }
 

@@ -4,6 +4,7 @@ use crate::common::{Node, assert_output, node, numbers, sorted, until};
 use flumen_client::blocking::{Client, TransactionalProducer};
 use flumen_client::model::Code;
 use flumen_client::{CommitError, GroupSettings, NewRecord, Settings, TransactionSettings};
+use std::assert_matches;
 use std::time::Duration;
 
 const MANUAL: GroupSettings = GroupSettings {
@@ -56,7 +57,7 @@ fn an_operator_finds_and_aborts_the_transaction_that_holds_back_consumers() {
     assert_eq!(node.json(&["transaction", "abort", id])["state"], "CompleteAbort");
     assert_eq!(ok(&node, "consume t --last 2 --to-end"), "first\nsecond\n");
 
-    assert!(matches!(stuck.commit(), Err(CommitError::Aborted(_))));
+    assert_matches!(stuck.commit(), Err(CommitError::Aborted(_)));
     stuck.begin().unwrap();
     stuck.send(&NewRecord::to("t").value("third")).unwrap();
     stuck.commit().unwrap();
@@ -82,10 +83,10 @@ fn a_failed_record_aborts_its_transaction_and_a_new_producer_fences_the_old() {
     let (_directory, node) = node();
     ok(&node, "topic create t --partitions 1");
     let (mut old, mut new) = (open(&node, "id", "fenced"), open(&node, "id", "torn"));
-    assert!(matches!(old.commit(), Err(CommitError::Fatal(_))));
+    assert_matches!(old.commit(), Err(CommitError::Fatal(_)));
     assert_eq!(old.begin().unwrap_err().code, Code::ProducerFenced);
     new.send(&NewRecord::to("missing")).unwrap();
-    assert!(matches!(new.commit(), Err(CommitError::Aborted(cause)) if cause.code == Code::UnknownTopic));
+    assert_matches!(new.commit(), Err(CommitError::Aborted(cause)) if cause.code == Code::UnknownTopic);
     assert_eq!(new.send(&NewRecord::to("t")).unwrap_err().code, Code::InvalidTransactionState);
     new.begin().unwrap();
     assert_eq!((new.commit(), new.abort()), (Ok(()), Ok(())), "an empty transaction, and none");
@@ -133,7 +134,7 @@ fn a_member_that_has_lost_a_partition_cannot_commit_what_it_read_there() {
     while other.next(Some(Duration::from_millis(50))).unwrap().is_none() {
         slow.keep_alive();
     }
-    assert!(matches!(producer.commit_consumed(&mut slow), Err(CommitError::Aborted(_))));
+    assert_matches!(producer.commit_consumed(&mut slow), Err(CommitError::Aborted(_)));
     assert!(slow.next(Some(Duration::from_secs(30))).unwrap().is_some(), "it reads its own partition again");
     assert_eq!(settled(&node), "");
 }

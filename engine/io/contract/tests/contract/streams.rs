@@ -4,6 +4,7 @@ use super::{Fixture, eventually, poll_once_and_drop};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::{join2, timeout};
 use flumen_io::{IoBackend, Listener, Machine, Read, Stream};
+use std::assert_matches;
 use std::cell::Cell;
 use std::io;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, SocketAddrV4};
@@ -153,7 +154,7 @@ pub(crate) fn a_dropped_read_loses_nothing<M: Machine>(fixture: Fixture<M>) {
         while got.len() < sent.len() {
             let read = server.read(BytesMut::with_capacity(256));
             if let Ok((read, part)) = timeout(&backend, Duration::from_micros(60), read).await {
-                assert!(matches!(read.unwrap(), Read::Bytes(_)));
+                assert_matches!(read.unwrap(), Read::Bytes(_));
                 got.extend_from_slice(&part);
             }
         }

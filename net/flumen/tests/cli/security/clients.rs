@@ -6,6 +6,7 @@ use flumen_client::blocking::RawConnection;
 use flumen_client::{Security, Settings};
 use flumen_model::security::{Acl, Operation, PatternType, Permission, ResourceType, ScramMechanism};
 use flumen_wire::node::{AlterUserRequest, CreateAclsRequest, DeleteUserRequest};
+use std::assert_matches;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
@@ -117,7 +118,7 @@ fn the_cluster_subcommands_log_in_at_every_node() {
     node.ok(&["cluster", "balance", "--no-wait"]);
     let recover = ["cluster", "recover", "--lost", "3"];
     assert!(!matches!(node.run(&recover).status.code(), Some(77 | 78)));
-    assert!(matches!(node.run_as(None, &recover).status.code(), Some(77 | 78)));
+    assert_matches!(node.run_as(None, &recover).status.code(), Some(77 | 78));
 }
 
 #[test]

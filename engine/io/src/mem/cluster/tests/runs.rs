@@ -4,6 +4,7 @@ use super::{PORT, echo, ms, receive, send, start, three};
 use crate::local::{join2, timeout};
 use crate::mem::{Faults, MemBackend, MemCluster, MemMachine, Outcome, Rate};
 use crate::{IoBackend, Machine, Receiver, Sender};
+use std::assert_matches;
 use std::cell::Cell;
 use std::future::{Future, pending};
 use std::path::Path;
@@ -136,7 +137,7 @@ fn a_deadlock_or_livelock_is_an_error_that_names_the_tasks() {
     });
     let error = error.unwrap_err().to_string();
     assert!(error.contains("a/1 core 0") && error.contains("script core 0"), "{error}");
-    assert!(matches!(cluster.last_run().unwrap().outcome, Outcome::Deadlock(_)));
+    assert_matches!(cluster.last_run().unwrap().outcome, Outcome::Deadlock(_));
     cluster.set_poll_budget(Some(1000));
     let endless = cluster.run(2, |backend| async move {
         loop {
