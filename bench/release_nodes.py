@@ -1,4 +1,4 @@
-"""Nodes, clients and a workload that run with the program of any release, for the checks of upgrades."""
+"""Nodes, clients and a workload that run with this release or the newest one, for the checks of upgrades."""
 
 import contextlib
 import json
@@ -14,6 +14,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+NEWEST_RELEASE = (ROOT / "bench/newest-release").read_text().strip()
 # Local connections start at 127.0.0.1, so none takes the port of a stopped node.
 HOST = "127.0.0.2"
 TIMEOUT_SECONDS = 120
@@ -97,7 +98,7 @@ def start_cluster(nodes: list[Node], program: str) -> None:
     """The first three nodes form the cluster, and the others join it."""
     members = ",".join(f"{number}={node.peer}" for number, node in enumerate(nodes[:3], 1))
     for node in nodes[:3]:
-        node.flags += [f"--peer={node.peer}", f"--form={members}"]
+        node.flags += [f"--peer={node.peer}", f"--initial-cluster={members}"]
     start(nodes[:3], program)
     for node in nodes[3:]:
         node.flags += [f"--peer={node.peer}", f"--join={nodes[0].peer}"]
@@ -180,11 +181,11 @@ def build(*command: str) -> None:
         sys.exit(code)
 
 
-def earlier_program(commit: str) -> str:
-    """The binary that EARLIER names, or else a build of that commit."""
+def earlier_program() -> str:
+    """The binary that EARLIER names, or else a build of the newest release."""
     if not (program := os.environ.get("EARLIER")):
-        build("bench/upgrade", "--build-only", commit)
-        program = f"{TARGET}/upgrade/{commit}/flumen"
+        build("bench/upgrade", "--build-only")
+        program = f"{TARGET}/upgrade/{NEWEST_RELEASE}/flumen"
     return program
 
 

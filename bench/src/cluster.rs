@@ -158,14 +158,10 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
     let load = begin_load(&context, rng.fork())?;
     // Wait for the topics and their first records.
     let result = injector.wait_until_healthy().and_then(|()| {
-        // An earlier release may lack transactions.
-        let transfers = (!matches!(origin, Origin::Earlier(_)))
-            .then(|| Transfers::begin(&context, &mut Rng::new(seed)))
-            .transpose()?;
+        let transfers = Transfers::begin(&context, &mut Rng::new(seed))?;
         inject_faults(&mut injector, &faults, common, &progress, &mut report)?;
         progress.set_message("auditing the transfers, also in a backup".to_owned());
-        report.transfers_committed =
-            transfers.map_or(Ok(0), |transfers| transfers.finish(dir.path(), members))?;
+        report.transfers_committed = transfers.finish(dir.path(), members)?;
         Ok(())
     });
     progress.set_message("reading everything".to_owned());

@@ -36,8 +36,7 @@ pub(super) fn program(file: &Path) -> Result<PathBuf> {
         .map_err(|error| failed(format!("failed to find the binary {}", file.display()), error))
 }
 
-/// A copy of `command` with another binary. The arguments must be ones that every release with clusters
-/// accepts.
+/// A copy of `command` with another binary. The arguments must be ones that both releases accept.
 pub(super) fn with_program(program: &Path, command: &Command) -> Command {
     let mut other = Command::new(program);
     other.args(command.get_args());
@@ -69,33 +68,34 @@ impl FaultInjector {
         ))
     }
 
-    /// Checks that finalization is rejected while a node runs the earlier release, and that the earlier
-    /// release cannot start after finalization.
+    /// Checks that a finalization has no effect while a node runs the earlier release, and that the earlier
+    /// release cannot start after a later one.
     pub(super) fn finalize(&mut self) -> Result<String> {
         (1..NODES).try_for_each(|node| self.change(node, Release::Current))?;
         self.change(0, Release::Earlier)?;
-        let is_held =
+        // A controller of the earlier release reports success, but knows no higher level.
+        let was_rejected =
             match super::growth::admin_operation(&self.fleet.natives()[1..], AdminOperation::Finalize) {
                 Err(error) if error.code == Code::Unsupported => true,
                 done => done.map(|_| false)?,
             };
-        if is_held {
-            self.change(0, Release::Current)?;
-            self.admin_operation(AdminOperation::Finalize)?;
-            self.wait_until_healthy()?;
-            self.wait(Duration::from_secs(1))?;
+        for release in [Release::Current, Release::Earlier, Release::Current] {
+            self.change(0, release)?;
         }
+
+        self.admin_operation(AdminOperation::Finalize)?;
+        self.wait_until_healthy()?;
+        self.wait(Duration::from_secs(1))?;
         self.fleet.terminate(&[0])?;
         self.fleet.set_release(0, Release::Earlier);
-        match (is_held, self.start(&[0])) {
-            (false, started) => started
-                .map(|()| "the cluster was finalized; both releases support the same features".to_owned()),
+        match (was_rejected, self.start(&[0])) {
+            (false, Ok(())) => Ok("the cluster was finalized; both releases have the same level".to_owned()),
             (true, Ok(())) => {
                 Err(Error::new(Code::Closed, "the earlier release opened a finalized directory"))
             }
-            (true, Err(_)) => {
+            (_, Err(_)) => {
                 self.change(0, Release::Current)?;
-                Ok("finalize was rejected while the earlier release ran and succeeded afterwards; the \
+                Ok("finalize had no effect while the earlier release ran, and succeeded afterwards; the \
                      earlier release no longer starts"
                     .to_owned())
             }
