@@ -119,7 +119,7 @@ impl Plan {
     /// The limits of the node.
     pub fn limits(&self) -> Limits {
         let usual = Limits::simulation();
-        // Some data directories use the first on-disk format, which has no journal bypass.
+        // Some nodes turn the journal bypass off.
         let write_once_bytes_min =
             if self.seed.is_multiple_of(4) { 0 } else { usual.journal_bypass_bytes_min };
         Limits { journal_bytes: self.journal_bytes, journal_bypass_bytes_min: write_once_bytes_min, ..usual }

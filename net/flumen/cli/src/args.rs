@@ -177,8 +177,8 @@ pub enum Command {
     Check(CheckArgs),
     /// Discard corrupt records so that the rest of a partition can be served again.
     Repair(RepairArgs),
-    /// Upgrade the on-disk format, so that large batches bypass the journal and backups recognize a return
-    /// to a disk snapshot. Irreversible: older versions cannot open the directory afterwards.
+    /// Raise the release level of a stopped single node. Irreversible: earlier releases cannot open the directory
+    /// afterwards.
     Finalize(FinalizeArgs),
     /// Add shards or drives to a stopped node.
     Expand(ExpandArgs),

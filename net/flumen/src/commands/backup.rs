@@ -287,7 +287,7 @@ fn print_notes(backup: &flumen_node::backup::BackupOutcome) {
     if backup.is_history_unproven {
         print::note(
             "note: only offsets and topic ids were compared with the earlier backup, so a return of the source \
-             to a disk snapshot may go unnoticed; if each run says so, run `flumen finalize`, and see \"Backups of \
+             to a disk snapshot may go unnoticed; if each run says so, upgrade the source, and see \"Backups of \
              another history\" in docs/reference/durability.md",
         );
     }

@@ -378,6 +378,7 @@ pub(crate) fn repair(args: &RepairArgs, output: OutputFormat) -> Result<Exit> {
 struct FinalizeResult {
     directory: PathBuf,
     changed: bool,
+    level: String,
 }
 
 /// `flumen finalize`
@@ -385,13 +386,14 @@ pub(crate) fn finalize(args: &FinalizeArgs, output: OutputFormat) -> Result<()> 
     let directory = directory(&args.directory)?.to_path_buf();
     owner::create_files_as_owner_of(&directory);
     let changed = flumen_real_node::finalize(machine::for_tool(false)?, directory.clone())?;
-    output.print(&FinalizeResult { directory, changed }, |done| {
+    let level = flumen_model::node::features::Level::NEWEST.to_string();
+    output.print(&FinalizeResult { directory, changed, level }, |done| {
         let what = match done.changed {
-            true => {
-                "the next start uses the newest format; earlier versions can no longer \
-                 open the directory"
-            }
-            false => "nothing to do: the directory already has the current format",
+            true => format!(
+                "raised the release level to {}; earlier releases can no longer open the directory",
+                done.level
+            ),
+            false => format!("nothing to do: the release level is already {}", done.level),
         };
         format!("{}: {what}\n", done.directory.display())
     });

@@ -261,22 +261,14 @@ fn set_session_timeout(node: &Node, group: &'static str) {
 }
 
 #[test]
-fn a_backup_has_a_newer_feature_bit_only_when_its_contents_need_it() {
+fn a_backup_has_the_release_level_of_its_source() {
     let (directory, node) = node();
     let copy = directory.path().join("copy");
-    let newer_bits = || {
-        back_up(&node, &copy);
-        let superblock = std::fs::read(copy.join("super.A")).unwrap();
-        // A new node has term ids from the start.
-        u64::from_le_bytes(superblock[32..40].try_into().unwrap()) & !511 & !(1 << 30)
-    };
-    node.ok(&["topic", "create", "t"]);
+    node.ok(&["topic", "create", "t", "--set", "compression.validation.enable=false"]);
     node.produce(&["t", "-z", "lz4"], &numbers(1, 100));
     node.ok(&["consume", "t", "-g", "g", "-o", "start", "-e"]);
-    assert_eq!(newer_bits(), 0);
-    node.ok(&["topic", "create", "t-trusted", "--set", "compression.validation.enable=false"]);
-    assert_eq!(newer_bits(), 512);
     set_session_timeout(&node, "g");
-    assert_eq!(newer_bits(), 512 | 1024);
+    back_up(&node, &copy);
+    assert_eq!(std::fs::read(copy.join("super.A")).unwrap()[32..40], 0xffff_fffb_u64.to_le_bytes());
     assert!(all(&Node::start(&copy)) == all(&node));
 }

@@ -151,7 +151,7 @@ fn journaled(data: &Path, shards: u16, backend: &str, topic: &str) -> u64 {
 }
 
 #[test]
-fn a_first_version_directory_keeps_its_format_until_it_is_finalized_and_then_bypasses_the_journal() {
+fn a_first_version_directory_gets_the_oldest_level_at_its_start_and_the_newest_by_finalization() {
     let directory = tempfile::tempdir().unwrap();
     let packed = all().into_iter().min().unwrap();
     let data = directory.path().join("data");
@@ -161,18 +161,19 @@ fn a_first_version_directory_keeps_its_format_until_it_is_finalized_and_then_byp
     unpack(&packed, &data);
     let shards = listing.split(' ').nth(1).unwrap().parse().unwrap();
     let features = || ["super.A", "super.B"].map(|copy| read(data.join(copy)).unwrap()[32..40].to_vec());
-    assert!(journaled(&data, shards, BACKENDS[0], "before") > 24_000_000);
-    assert_eq!(features(), [[0; 8]; 2], "the first version still opens it");
+    assert!(journaled(&data, shards, BACKENDS[0], "before") < 6_000_000, "it bypasses the journal");
+    assert_eq!(features(), [0x7fff_fffb_u64.to_le_bytes(); 2], "0.1.4 still opens it");
     for changed in [true, false] {
         let printed: Value = serde_json::from_slice(&flumen(&["--json", "finalize", path]).stdout).unwrap();
         assert_eq!(printed["changed"], changed);
     }
-    assert_eq!(features(), [(256u64 | 1 << 30).to_le_bytes(); 2]);
+    assert_eq!(features(), [0xffff_fffb_u64.to_le_bytes(); 2]);
     for backend in BACKENDS {
         let bytes = journaled(&data, shards, backend, backend);
         assert!(bytes < 6_000_000, "{backend}: {bytes} bytes");
     }
     let node = Node::start_with(&data, shards, &[]);
+    assert_eq!(node.json(&["status"])["level"], "0.2.0");
     for (partition, records) in &records_part(&listing) {
         assert_eq!(&served(&node, partition, records.len()), records);
     }
@@ -188,17 +189,21 @@ fn member(data: &Path, more: &[&str]) -> (Node, String) {
 }
 
 #[test]
-fn finalizing_a_cluster_enables_the_journal_bypass_in_running_older_directories() {
+fn a_cluster_from_an_older_directory_keeps_the_oldest_level_until_it_is_finalized() {
     let directory = tempfile::tempdir().unwrap();
     let packed = all().into_iter().min().unwrap();
     let data = directory.path().join("data");
     unpack(&packed, &data);
     let (node, _) = member(&data, &[]);
-    let writes_once = || read(data.join("super.A")).unwrap()[33] & 1 == 1;
-    node.ok(&["topic", "create", "jobs", "--queue"]);
-    assert!(!writes_once(), "using one feature does not enable all of them");
+    let levels = || {
+        let status = node.json(&["cluster", "status"]);
+        let unfinalized = status["unfinalized"].as_array().unwrap().len();
+        (status["level"].clone(), unfinalized, read(data.join("super.A")).unwrap()[35])
+    };
+    assert_eq!(levels(), ("0.1.4".into(), 1, 0x7f));
+    assert!(node.ok(&["cluster", "status"]).contains("`flumen cluster finalize` raises it to 0.2.0"));
     node.ok(&["cluster", "finalize"]);
-    assert!(writes_once());
+    assert_eq!(levels(), ("0.2.0".into(), 0, 0xff));
 }
 
 /// Produces numbers with librdkafka while `work` runs, and returns how many. A group member must receive them
@@ -276,7 +281,7 @@ fn a_first_version_directory_becomes_a_cluster_that_survives_its_removal() {
     assert_prints(&second, "topic alter new --partitions 2 --replicas 3", "changed");
     assert_prints(&second, "cluster drain 3 --no-wait --json", "partitions_left");
     assert_prints(&second, "cluster drain 3", "no other node can take");
-    assert_prints(&second, "cluster finalize", "all features");
+    assert_prints(&second, "cluster finalize", "newest release level");
     second.kill();
     fourth.kill();
     assert_prints(&third, "cluster recover --lost 2,4", "records from offset 1 on");

@@ -23,7 +23,7 @@ fn link(cluster: u128, node: u32) -> Greeting {
 fn a_greeting_matches_its_golden_bytes_and_round_trips() {
     let greeting = link(0xc1, 2);
     let mut golden = b"FLMNPEER\x01\0\x01\0\x01\0\x03\0".to_vec();
-    golden.extend([0; 16]);
+    golden.extend([0, 0, 0, 0, 0, 0, 0, 0, 0xf8, 0xfe, 0xff, 0x7f, 0, 0, 0, 0]);
     golden.extend([0; 15]);
     golden.push(0xc1);
     golden.extend([0; 15]);

@@ -86,16 +86,6 @@ fn of_settings(shards: &[&Value]) -> impl Iterator<Item = String> {
             "a consumer group gets and deletes scheduled jobs before they are due",
             "use share consumers or `flumen queue consume` instead",
         ),
-        (
-            "queues_without_replicated_locks",
-            "a change of the leader can reorder running jobs",
-            "once all nodes have 0.1.3, set queue.order=key again, which prevents a downgrade",
-        ),
-        (
-            "queues_keeping_finished_jobs",
-            "a scheduled job keeps all later finished ones on disk",
-            "once all nodes have 0.1.3, set queue.schedule.enable=true again, which prevents a downgrade",
-        ),
     ];
     findings.into_iter().filter_map(|(key, risk, remedy)| {
         topics(shards.iter().copied(), key).map(|topics| format!("{risk} in {topics}; {remedy}"))

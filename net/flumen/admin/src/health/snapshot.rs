@@ -49,7 +49,9 @@ pub struct Cluster {
     pub at_risk_if_disk_fails: BTreeMap<String, u64>,
     /// Partitions that are being reassigned.
     pub reassigning: u64,
-    /// Features of this release that the cluster has not enabled.
+    /// The release level.
+    pub level: String,
+    /// The levels of this release that the cluster has not reached.
     pub unfinalized: Vec<String>,
     /// One message for each setting whose default differs between nodes.
     pub mismatches: BTreeSet<String>,
@@ -171,7 +173,25 @@ pub fn node_id(shards: &[Value]) -> Option<u64> {
     shards.first()?["node_id"].as_u64()
 }
 
+/// The release level in a node's view, or in the status of its first shard. A node of 0.1.4 reports none.
+pub fn level(status: &Value) -> &str {
+    status["level"].as_str().unwrap_or("0.1.4")
+}
+
+/// The level that a node supports above its current one.
+pub fn next_level(shards: &[Value]) -> Option<&str> {
+    let first = shards.first()?;
+    first["level_max"].as_str().filter(|newest| *newest != level(first))
+}
+
 impl Cluster {
+    /// The nodes that keep the release level from rising: they did not respond, or support no higher one.
+    pub fn nodes_without_next_level(&self) -> Vec<String> {
+        let nodes =
+            self.nodes.iter().filter(|node| node.state != "lost" && next_level(&node.shards).is_none());
+        nodes.map(|node| node.node.to_string()).collect()
+    }
+
     /// Polls the other members in parallel, given the status of one node. `None` if that is a standalone
     /// node.
     pub fn gather(local: &[Value], connect: &Connect<'_>) -> Option<Cluster> {
@@ -273,6 +293,7 @@ impl Cluster {
             unavailable_if_rack_fails: view["rack_loss"].as_object().cloned().unwrap_or_default(),
             unknown_leader_racks: strings(&view["unknown_leader_racks"]),
             reassigning: number(view, "/moving"),
+            level: level(view).to_owned(),
             unfinalized: strings(&view["unfinalized"]),
             topics_with_one_replica: strings(&view["topics_with_one_replica"]),
             topics_with_one_replica_count: number(view, "/topics_with_one_replica_count"),

@@ -61,7 +61,7 @@ Examples:
   flumen cluster reassign orders/3 --to 4:1,2,3
   flumen cluster reassign orders/3 --cancel")]
     Reassign(ReassignArgs),
-    /// Enable all features of this release. Irreversible: no node can be downgraded afterwards.
+    /// Raise the release level, once all nodes are online and upgraded. Irreversible: no node can be downgraded afterwards.
     Finalize,
     /// Force the cluster to continue after it has permanently lost a majority of its nodes, or of a
     /// partition's replicas. Acknowledged records may be lost.

@@ -268,10 +268,9 @@ pub struct RepairArgs {
 /// `flumen finalize`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-A directory from an earlier version keeps its format so that you can downgrade: every record is written twice, to the
-journal and to a segment, and a backup cannot tell that the node has returned to a disk snapshot. After this command, it
-works like a new directory, and earlier versions refuse to open it. No stored data is rewritten. The node must be stopped;
-`flumen cluster finalize` does the same for all nodes of a running cluster.
+An upgraded node writes only what the previous release can read, so that you can downgrade. After this command, it
+works like a new node, and earlier releases refuse to open its directory. No stored data is rewritten. The node must be
+stopped. For a node that was started with --peer, run `flumen cluster finalize` instead.
 
 Examples:
   flumen finalize /var/lib/flumen")]

@@ -6,7 +6,7 @@ use super::{cluster, maintenance, recover};
 use crate::args::cluster::{ClusterCommand, ReassignArgs, WaitArgs};
 use crate::exit::Exit;
 use crate::print::{self, OutputFormat, progress, units};
-use flumen_admin::health::snapshot::view;
+use flumen_admin::health::snapshot::next_level;
 use flumen_admin::node_client::{NodeClient, call_once, settings};
 use flumen_client::Servers;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress};
@@ -122,19 +122,24 @@ fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
     Ok(())
 }
 
-/// A controller of an earlier release enables only the features that it knows.
+/// A controller of an earlier release reports success at the level of that release.
 fn check_finalized(servers: &Servers) -> Result<()> {
     let began = Instant::now();
     // A node's metadata may lag behind the controller's.
     while let Ok(cluster) = cluster::gather(servers)
-        && let Some(node) = cluster.nodes.iter().find(|node| !view(&node.shards)["unfinalized"][0].is_null())
+        && let Some(next) = cluster.nodes.iter().find_map(|node| next_level(&node.shards))
     {
         if began.elapsed() > NOTE_INTERVAL {
-            let message = format!(
-                "node {} has features that are still off, because the controller does not know them; upgrade \
-                 all nodes, and run this again",
-                node.node
-            );
+            let message = match &cluster.nodes_without_next_level()[..] {
+                [] => format!("the release level has not risen to {next}; run this again"),
+                [node] => format!("node {node} runs an earlier release than {next}; upgrade it first"),
+                nodes => {
+                    format!(
+                        "nodes {} run an earlier release than {next}; upgrade them first",
+                        nodes.join(" and ")
+                    )
+                }
+            };
             return Err(Error::new(Code::Unsupported, message));
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -234,7 +239,7 @@ fn done(operation: &AdminOperation, progress: &ReassignmentProgress) -> String {
         }
         AdminOperation::Remove(node, _) => format!("node {node} has left the cluster"),
         AdminOperation::Move(..) => "the reassignment has finished".to_owned(),
-        AdminOperation::Finalize => "all features of this release are on".to_owned(),
+        AdminOperation::Finalize => "the cluster has the newest release level of its nodes".to_owned(),
         AdminOperation::Balance if !progress.obstacles.is_empty() => {
             "the cluster is balanced as far as possible".to_owned()
         }

@@ -189,14 +189,25 @@ fn fault_tolerance(cluster: &Cluster, is_healthy: bool) -> String {
             units::counted(*count, "partition")
         )
     }));
-    if !cluster.unfinalized.is_empty() {
-        lines.push(format!(
-            "features that stay disabled until first use or `flumen cluster finalize`: {}",
-            cluster.unfinalized.join(", ")
-        ));
-    }
+    lines.push(release_level(cluster));
     lines.extend(cluster.single_replica_warning());
     lines.into_iter().map(|line| line + "\n").collect()
+}
+
+/// The release level, and how to raise it if a node supports a higher one.
+fn release_level(cluster: &Cluster) -> String {
+    let level = &cluster.level;
+    let next = cluster.nodes.iter().find_map(|node| flumen_admin::health::snapshot::next_level(&node.shards));
+    match (next, &cluster.nodes_without_next_level()[..]) {
+        (None, _) => format!("release level {level}"),
+        (Some(next), []) => format!(
+            "release level {level}; `flumen cluster finalize` raises it to {next}, which prevents a downgrade"
+        ),
+        (Some(next), nodes) => format!(
+            "release level {level}; before it can rise to {next}, start or upgrade node {}",
+            nodes.join(" and node ")
+        ),
+    }
 }
 
 #[cfg(test)]
@@ -241,6 +252,23 @@ mod tests {
         let output = output(2, json!({ "1": 5 }), &[0, 1, 2]);
         assert!(output.contains("if node 1 failed now, 5 partitions would be unavailable"), "{output}");
         assert!(output.contains("2 partitions cannot be written to"), "{output}");
+    }
+
+    #[test]
+    fn the_status_says_when_the_release_level_can_rise() {
+        let line = |statuses: [&serde_json::Value; 3]| {
+            let mut cluster = Cluster::of(&view(0, json!({})));
+            cluster
+                .nodes
+                .iter_mut()
+                .zip(statuses)
+                .for_each(|(node, status)| node.shards = vec![status.clone()]);
+            release_level(&cluster)
+        };
+        let (old, new) = (json!({}), json!({ "level": "0.1.4", "level_max": "0.2.0" }));
+        assert_eq!(line([&old, &old, &old]), "release level 0.1.4");
+        assert!(line([&old, &new, &old]).ends_with("rise to 0.2.0, start or upgrade node 1 and node 3"));
+        assert!(line([&new, &new, &new]).contains("`flumen cluster finalize` raises it to 0.2.0"));
     }
 
     #[test]

@@ -22,6 +22,8 @@ struct Status {
     /// `None` if the node's release does not report it.
     node_id: Option<u64>,
     version: String,
+    /// The release level.
+    level: String,
     topics: usize,
     partitions: usize,
     problems: Vec<String>,
@@ -45,6 +47,7 @@ pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
         cluster_id: node_client.hello().node.to_string(),
         node_id: snapshot::node_id(&shards),
         version: node_client.hello().server_version.clone(),
+        level: snapshot::level(shards.first().unwrap_or(&Value::Null)).to_owned(),
         topics: topics.len(),
         partitions: topics.iter().map(|topic| topic.partitions.len()).sum(),
         problems: problems(&shards),
@@ -136,15 +139,25 @@ impl Status {
             }
         };
         format!(
-            "node {name} on {}, version {}\n{}, {}\n{}\n{table}{}{}",
+            "node {name} on {}, version {}\n{}, {}\n{}\n{}\n{table}{}{}",
             self.server,
             self.version,
             units::counted(self.topics as u64, "topic"),
             units::counted(self.partitions as u64, "partition"),
+            self.release_level(),
             findings(&self.problems, &self.warnings),
             self.directories(),
             placement::text(&self.shards)
         )
+    }
+
+    fn release_level(&self) -> String {
+        let advice =
+            snapshot::next_level(&self.shards).map(|next| match snapshot::view(&self.shards).is_null() {
+                true => format!("; `flumen finalize` raises it to {next}, which prevents a downgrade"),
+                false => format!("; `flumen cluster status` says when it can rise to {next}"),
+            });
+        format!("release level {}{}", self.level, advice.unwrap_or_default())
     }
 
     /// The table of the data directories, if there are several.

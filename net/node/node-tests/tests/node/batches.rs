@@ -12,14 +12,12 @@ use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use flumen_kafka::messages::produce_response::PartitionProduceResponse;
 use flumen_kafka::messages::*;
-use flumen_log::superblock::Superblock;
 use flumen_model::batch::{BatchBuilder, BatchView, Compression, correct_max_timestamp};
 use flumen_model::node::limits::{Limits, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::{Code, Offset, UnixMillis};
 use flumen_node::NodeConfig;
 use flumen_wire as wire;
 use std::future::Future;
-use std::path::Path;
 use std::time::Duration;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -254,20 +252,8 @@ fn large_journal(limits: &mut Limits) {
     *limits = Limits { journal_bytes: 96 << 20, ..Limits::small() };
 }
 
-/// The directory's feature bits, except those that every new directory has.
-fn features(world: &MemWorld) -> u64 {
-    let (tx, rx) = std::sync::mpsc::channel();
-    let main = move |backend: MemBackend| async move {
-        let block = Superblock::load(&backend, Path::new("/data")).await.unwrap().unwrap();
-        tx.send(block.features & !crate::common::FEATURES_OF_A_NEW_DIRECTORY).unwrap();
-    };
-    let machine = flumen_io::mem::MemMachine::new(world.clone(), 1);
-    flumen_io::Machine::run(machine, vec![main]).unwrap();
-    rx.recv().unwrap()
-}
-
 #[test]
-fn a_large_batch_is_accepted_once_a_topic_allows_it_and_only_then_sets_the_feature_bit() {
+fn a_large_batch_is_accepted_once_a_topic_allows_it() {
     let world = MemWorld::new();
     let times = vec![1_000; 5];
     let large = batch(&times, 1 << 20, Compression::None);
@@ -280,7 +266,6 @@ fn a_large_batch_is_accepted_once_a_topic_allows_it_and_only_then_sets_the_featu
         assert_eq!(client.sent("usual", &sent).await.0, 10);
         assert_eq!(client.sent("large", &batch(&[1_000], 1000, Compression::None)).await, (0, 0));
     });
-    assert_eq!(features(&world), 0, "no stored batch exceeds 4 MiB");
     let sent = large.clone();
     on_a_node(&world, large_journal, |backend| async move {
         let client = Client::connect(&backend).await;
@@ -290,7 +275,6 @@ fn a_large_batch_is_accepted_once_a_topic_allows_it_and_only_then_sets_the_featu
         assert_eq!(client.sent("large", &batch(&[2_000], 1000, Compression::None)).await, (0, 41));
         assert_eq!(client.fetch("large", 36).await[16..], sent[16..], "one batch always comes");
     });
-    assert_eq!(features(&world), 1);
     world.crash(3);
     on_a_node(&world, large_journal, |backend| async move {
         let client = Client::connect(&backend).await;

@@ -10,6 +10,8 @@ pub mod raw;
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_io::{IoBackend, Read, Stream};
+use flumen_log::ShardLogSpec;
+use flumen_log::superblock::{FORMAT_VERSION, Superblock};
 use flumen_model::batch::{BatchBuilder, BatchView, Batches, Compression};
 use flumen_model::node::limits::{FRAME_BYTES_MAX, Limits};
 use flumen_model::node::topic::TopicSettings;
@@ -340,6 +342,23 @@ pub fn position_of(needle: &[u8], bytes: &[u8]) -> Option<usize> {
     memchr::memmem::find(bytes, needle)
 }
 
-/// The format features that a standalone node has from its first start.
-pub const FEATURES_OF_A_NEW_DIRECTORY: u64 =
-    flumen_engine::Feature::JournalBypass.bit() | flumen_engine::Feature::TermIds.bit();
+/// Creates the superblock for shards that run without a node.
+pub async fn create_superblock(backend: &impl IoBackend, spec: &ShardLogSpec, features: u64) {
+    let superblock = Superblock {
+        sequence: 1,
+        format_version: FORMAT_VERSION,
+        reader_version_min: FORMAT_VERSION,
+        finalized_version: FORMAT_VERSION,
+        features,
+        directory_id: spec.directory_id,
+        cluster_id: uuid::Uuid::nil(),
+        node_name: String::new(),
+        shards: 1,
+        layout: Default::default(),
+        journal_files: spec.journal_files as u32,
+        journal_file_bytes: spec.journal_file_bytes,
+        created_ms: 0,
+        member: None,
+    };
+    superblock.create(backend, &spec.superblock_dir).await.unwrap();
+}

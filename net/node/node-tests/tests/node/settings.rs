@@ -8,7 +8,6 @@ use describe_configs_response::DescribeConfigsResourceResult;
 use flumen_io::mem::MemWorld;
 use flumen_kafka::Api;
 use flumen_kafka::messages::*;
-use flumen_log::superblock::{Feature, Superblock};
 use flumen_model::Code;
 use flumen_model::node::topic::TopicSettings;
 use flumen_node::{KafkaConfig, NodeConfig};
@@ -45,12 +44,6 @@ fn run_incarnation<F: Future<Output = ()> + 'static>(
 
 fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemHost) -> F + Send + 'static) {
     run_incarnation(&MemWorld::new(), node(&[], false), client);
-}
-
-/// The feature bits of the running node's directory, except those that every new directory has.
-async fn enabled_features(backend: &MemHost) -> u64 {
-    let (superblock, _) = Superblock::read(backend, &config(1).data).await.unwrap().unwrap();
-    superblock.features & !crate::common::FEATURES_OF_A_NEW_DIRECTORY
 }
 
 /// The Kafka requests that these tests need.
@@ -155,10 +148,9 @@ fn every_api_sets_the_cleanup_policy_and_returns_it_as_set() {
         let native = NativeClient::connect(&backend, 0).await;
         let policy = async |topic| admin.setting(topic, POLICY).await;
         admin.create(topic("plain", &[("delete.retention.ms", "5")])).await;
-        assert_eq!((policy("plain").await, enabled_features(&backend).await), (("delete".into(), 5), 0));
+        assert_eq!(policy("plain").await, ("delete".into(), 5));
 
         assert_eq!(admin.create(topic("connect-configs", &[(POLICY, "compact")])).await.0, 0);
-        assert_eq!(enabled_features(&backend).await, Feature::Compaction.bit());
         assert_eq!(admin.change("connect-configs", &[("segment.ms", SET, Some("9"))]).await.0, 0);
         assert_eq!(policy("connect-configs").await, ("compact".into(), 1));
 
@@ -197,7 +189,6 @@ fn a_topic_with_odd_compaction_settings_stays_alterable_and_is_compacted_only_on
 
         let (code, message) = admin.change("old", &[compact]).await;
         assert!(code == INVALID_CONFIG && message.starts_with("delete.retention.ms is -2"), "{message}");
-        assert_eq!(enabled_features(&backend).await, 0, "a rejected request keeps the format");
 
         let repairs = [compact, ("delete.retention.ms", DELETE, None), (odd.0, SET, Some("1000"))];
         assert_eq!(admin.change("old", &repairs).await.0, 0);
@@ -361,25 +352,11 @@ fn an_unknown_topic_is_reported_with_the_requested_id() {
 }
 
 #[test]
-fn a_change_that_older_versions_cannot_read_sets_a_feature_bit() {
-    on_a_node(|backend| async move {
-        let admin = Admin::connect(&backend).await;
-        admin.create(topic("grows", &[])).await;
-        let key = "max.message.bytes";
-        assert_eq!(admin.change("grows", &[(key, SET, Some("4194304"))]).await.0, 0);
-        assert_eq!(enabled_features(&backend).await, 0, "they know this one");
-        assert_eq!(admin.change("grows", &[(key, SET, Some("4194305"))]).await.0, 0);
-        assert_eq!(enabled_features(&backend).await, Feature::LargeBatches.bit());
-    });
-}
-
-#[test]
 fn lists_are_appended_to_and_subtracted_from_and_other_settings_are_not() {
     on_a_node(|backend| async move {
         let admin = Admin::connect(&backend).await;
         admin.create(topic("lists", &[])).await;
         let throttled = "leader.replication.throttled.replicas";
-        assert_eq!(enabled_features(&backend).await, 0, "an older version still opens the directory");
         for (operation, items, after) in [
             (APPEND, "0:1", "0:1"),
             (APPEND, "0:1,1:1", "0:1,1:1"),
@@ -390,7 +367,6 @@ fn lists_are_appended_to_and_subtracted_from_and_other_settings_are_not() {
             assert_eq!(admin.change("lists", &[(throttled, operation, Some(items))]).await.0, 0);
             assert_eq!(admin.setting("lists", throttled).await, (after.into(), 1), "{operation} {items}");
         }
-        assert_eq!(enabled_features(&backend).await, Feature::SettingsAsText.bit());
         assert_eq!(admin.change("lists", &[("cleanup.policy", APPEND, Some("delete"))]).await.0, 0);
         for (changes, code) in [
             (&[("retention.ms", APPEND, Some("5"))][..], INVALID_CONFIG),
@@ -444,7 +420,7 @@ fn an_unknown_kind_of_coordinator_is_refused() {
 }
 
 #[test]
-fn only_an_effective_change_of_a_live_setting_changes_the_format() {
+fn a_live_setting_may_be_unset_in_vain_and_is_checked_when_it_is_replaced() {
     on_a_node(|backend| async move {
         let admin = Admin::connect(&backend).await;
         let unset = flumen_wire::node::ChangeSettingsRequest {
@@ -454,8 +430,6 @@ fn only_an_effective_change_of_a_live_setting_changes_the_format() {
         };
         NativeClient::connect(&backend, 0).await.call_node(&unset).await.unwrap();
         assert_eq!(admin.replace(BROKER, "", &[("max.connections", "0")]).await.0, INVALID_CONFIG);
-        assert_eq!(enabled_features(&backend).await, 0);
         assert_eq!(admin.replace(BROKER, "", &[("max.connections", "50")]).await.0, 0);
-        assert_eq!(enabled_features(&backend).await, Feature::LiveSettings.bit());
     });
 }

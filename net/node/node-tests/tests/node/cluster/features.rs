@@ -1,5 +1,5 @@
-//! Tests of features that every node must support before the cluster finalizes them. The test stands in for a
-//! killed node, with its number and directory id, and reports that it does not support queues.
+//! Tests of the release level. The test stands in for a node of 0.1.4, with the number and directory id of a real
+//! one.
 
 use super::each_unstarted;
 use crate::cluster::nodes::{Nodes, PEERS, SECRET};
@@ -7,8 +7,9 @@ use bytes::Bytes;
 use flumen_engine::metadata::Command;
 use flumen_engine::security::SecurityChange;
 use flumen_io::IoBackend;
-use flumen_io::mem::{MemBackend, MemProcess};
-use flumen_log::superblock::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
+use flumen_io::mem::MemBackend;
+use flumen_log::superblock::{Feature, Level};
+use flumen_model::cluster::AdminOperation;
 use flumen_model::security::SecurityMode;
 use flumen_model::{Code, NodeId, RaftGroupId, Result, ShardId};
 use flumen_node::Secret;
@@ -17,14 +18,13 @@ use flumen_peers::{
 };
 use flumen_replication::{Message, ReplicaId};
 use flumen_rpc::{CONTROLLER, ChangeMetadata, ChangeSecurity, Router};
-use flumen_wire::CreateTopicRequest;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-const QUEUES: u64 = Feature::Queues.bit();
-const MOVES: u64 = Feature::Reassignments.bit();
-const ALL: u64 = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
+/// What nodes of these releases know.
+const RELEASE_0_1_3: u64 = (1 << 30) - 1;
+const RELEASE_0_1_4: u64 = (1 << 31) - 1;
 
 struct FakeInbound(Weak<Router<MemBackend>>);
 
@@ -68,14 +68,6 @@ impl FakeNode {
     }
 }
 
-/// Whether both superblock copies of a node have a feature.
-fn has_enabled(nodes: &Nodes, node: usize, feature: u64) -> bool {
-    ["super.A", "super.B"].iter().all(|copy| {
-        let block = nodes.machine(node).world().read_file(format!("/data/{copy}")).unwrap();
-        u64::from_le_bytes(block[32..40].try_into().unwrap()) & feature != 0
-    })
-}
-
 fn unknown_node(features_known: u64) -> Identity {
     Identity {
         cluster: None,
@@ -95,13 +87,28 @@ impl Nodes {
         introduce(&self.backend, &roster, self.machine(node).address(PEERS)).await.unwrap()
     }
 
-    /// Forms a cluster whose third node only performs the handshake, as release 0.1.0. Returns that node's
-    /// process.
-    pub async fn form_with_older_release(&self) -> MemProcess {
-        (0..2).for_each(|node| self.start(node));
-        let features_known = FEATURES_OF_MEMBERS | FEATURES_BEFORE_JOURNAL_BYPASS;
-        let directory = flumen_model::TopicId::from_random(7).0;
-        let old = Identity { node: Some(NodeId(3)), directory, ..unknown_node(features_known) };
+    /// Checks the bits in both superblock copies of some nodes, and those that they require of their peers.
+    async fn assert_level(&self, nodes: std::ops::Range<usize>, level: Level) {
+        self.backend.sleep(Duration::from_secs(2)).await;
+        for node in nodes {
+            for copy in ["super.A", "super.B"] {
+                let block = self.machine(node).world().read_file(format!("/data/{copy}")).unwrap();
+                assert_eq!(
+                    block[32..40],
+                    (level.directory_features() | Feature::Cluster.bit()).to_le_bytes()
+                );
+            }
+            assert_eq!(self.identity_of(node).await.features_needed, level.features());
+        }
+    }
+
+    /// Forms a cluster whose third node only performs the handshake, as release 0.1.4, and then stops. Returns
+    /// that node's identity as a member.
+    async fn form_with_previous_release(&self) -> Identity {
+        self.start(2);
+        self.backend.sleep(Duration::from_secs(1)).await;
+        let old = Identity { features_known: RELEASE_0_1_4, ..self.identity_of(2).await };
+        self.kill(2);
         let address = self.machine(2).address(PEERS);
         let process = self.machine(2).start(|_| {
             let secret = Secret::from_file(SECRET).unwrap();
@@ -110,192 +117,86 @@ impl Nodes {
                 PeerListener::open(backend, roster, address, drop).await.unwrap().run().await;
             }]
         });
+        (0..2).for_each(|node| self.start(node));
         self.wait_ready().await;
-        self.backend.sleep(Duration::from_secs(1)).await;
-        process
+        process.kill();
+        Identity { cluster: self.identity_of(0).await.cluster, ..old }
     }
 
-    /// Grows a cluster of three from a directory that has served standalone. Such a cluster enables features
-    /// only on first use.
-    pub async fn grow_from_used_directory(&self) {
-        self.start_with(0, |config| config.cluster = None);
-        self.wait_ready().await;
-        self.kill(0);
-        self.grow_to(3).await;
+    /// The controller, as a stand-in needs it.
+    async fn controller_as_member(&self) -> (NodeId, Member) {
+        let node = self.leaders().await.0.unwrap();
+        let Identity { node: id, directory, .. } = self.identity_of(node).await;
+        let addresses = vec![self.machine(node).address(PEERS)];
+        (id.unwrap(), Member { directory, is_replacement: false, addresses })
     }
 }
 
 #[test]
-fn a_cluster_of_empty_nodes_of_one_release_has_all_features_and_creates_a_queue_while_a_node_is_down() {
-    for is_grown in [false, true] {
+fn a_cluster_of_new_nodes_starts_at_the_newest_level() {
+    for (count, is_grown) in [(3, false), (1, true), (2, true)] {
         each_unstarted(1, move |nodes| async move {
             match is_grown {
-                true => nodes.grow_to(3).await,
-                false => (0..3).for_each(|node| nodes.start(node)),
+                true => nodes.grow_to(count).await,
+                false => (0..count).for_each(|node| nodes.start(node)),
             }
             nodes.wait_ready().await;
-            nodes.kill(2);
-            nodes.backend.sleep(Duration::from_secs(6)).await;
-            let settings = vec![("queue".to_owned(), "true".to_owned())];
-            nodes
-                .call_with_retry(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings })
-                .await
-                .unwrap();
-            assert_eq!(nodes.identity_of(0).await.features_needed, ALL);
+            nodes.assert_level(0..count, Level::NEWEST).await;
         });
     }
 }
 
 #[test]
-fn a_cluster_formed_with_a_node_of_an_older_release_starts_without_features() {
+fn a_node_before_the_oldest_level_is_refused() {
     each_unstarted(1, |nodes| async move {
-        let _old = nodes.form_with_older_release().await;
-        assert_eq!(nodes.identity_of(0).await.features_needed, 0);
-    });
-}
-
-fn compacted_topic() -> CreateTopicRequest {
-    let settings = vec![("cleanup.policy".to_owned(), "compact".to_owned())];
-    CreateTopicRequest { name: "prices".to_owned(), partitions: 1, settings }
-}
-
-#[test]
-fn a_cluster_with_a_node_of_an_older_release_rejects_a_compacted_topic() {
-    each_unstarted(1, |nodes| async move {
-        let _old = nodes.form_with_older_release().await;
-        let error = nodes.call_with_retry(&compacted_topic()).await.unwrap_err();
-        assert_eq!(error.code, Code::Unsupported);
-        assert!(
-            error.message.starts_with("node 3 ") && error.message.contains("compacted topics"),
-            "{error}"
-        );
-        assert_eq!(nodes.identity_of(0).await.features_needed, 0);
-        assert_eq!(nodes.partitions_of(0, "prices").await, None);
+        nodes.start(0);
+        nodes.backend.sleep(Duration::from_secs(1)).await;
+        let introduce_as = async |features_known| {
+            let roster = Roster::new(unknown_node(features_known), Some(Secret::from_file(SECRET).unwrap()));
+            introduce(&nodes.backend, &roster, nodes.machine(0).address(PEERS)).await
+        };
+        assert!(introduce_as(RELEASE_0_1_3).await.is_err());
+        assert!(introduce_as(RELEASE_0_1_4).await.is_ok());
     });
 }
 
 #[test]
-fn nodes_that_join_a_node_with_a_compacted_topic_enable_the_feature() {
-    each_unstarted(1, |nodes| async move {
-        nodes.start_with(0, |config| config.cluster = None);
-        nodes.wait_ready().await;
-        nodes.call_with_retry(&compacted_topic()).await.unwrap();
-        nodes.kill(0);
-        nodes.grow_to(3).await;
-        assert!((0..3).all(|node| has_enabled(&nodes, node, Feature::Compaction.bit())));
-    });
-}
-
-#[test]
-fn a_new_cluster_of_fewer_than_three_nodes_still_admits_release_0_1_0() {
-    each_unstarted(1, |nodes| async move {
-        nodes.grow_to(2).await;
-        assert_eq!(nodes.identity_of(0).await.features_needed, FEATURES_BEFORE_JOURNAL_BYPASS);
-    });
-}
-
-#[test]
-fn a_feature_is_finalized_only_when_all_nodes_support_it_and_then_excludes_older_nodes() {
+fn the_level_rises_only_on_request_when_all_nodes_support_it_and_then_excludes_the_previous_release() {
     each_unstarted(2, |nodes| async move {
-        nodes.grow_from_used_directory().await;
-        let controller = nodes.leaders().await.0.unwrap();
-        let third = (controller + 1 + (nodes.backend.entropy() % 2) as usize) % 3;
-        let who = async |node: usize| nodes.identity_of(node).await;
-        let there = who(controller).await;
-        let today = who(third).await;
-        let needed = MOVES | flumen_engine::Feature::TermIds.bit();
-        assert_eq!((today.features_needed, today.features_known & QUEUES), (needed, QUEUES));
-        let address = nodes.machine(controller).address(PEERS);
-        let place = Member { directory: there.directory, is_replacement: false, addresses: vec![address] };
-        let place = (there.node.unwrap(), place);
-
-        nodes.kill(third);
-        let old = FakeNode::start(&nodes, Identity { features_known: needed, ..today }, place.clone());
-        let message = old.finalize(QUEUES).await.unwrap_err().message;
-        let third_id = third + 1;
-        assert_eq!(
-            message,
-            format!("node {third_id} runs a release that cannot read queues; upgrade it first")
-        );
-        assert!(old.finalize(1 << 62).await.unwrap_err().message.contains("0x4000000000000000; upgrade it"));
+        let previous = nodes.form_with_previous_release().await;
+        nodes.assert_level(0..2, Level::V0_1_4).await;
+        let finalize = async || nodes.admin_operation(AdminOperation::Finalize).await.map(drop);
         nodes.backend.sleep(Duration::from_secs(5)).await;
-        let message = old.finalize(QUEUES).await.unwrap_err().message;
-        assert!(message.starts_with(&format!("node {third_id} is unreachable")), "{message}");
-        assert!((0..3).all(|node| !has_enabled(&nodes, node, QUEUES)), "a rejected request enabled nothing");
+        let message = finalize().await.unwrap_err().message;
+        assert!(message.starts_with("node 3 is offline and must support release level 0.2.0"), "{message}");
 
-        nodes.start(third);
+        // The third node is upgraded, and an empty one joins.
+        (2..4).for_each(|node| nodes.start(node));
         nodes.wait_ready().await;
-        nodes.backend.sleep(Duration::from_secs(2)).await;
-        let new = FakeNode::start(&nodes, today, place);
-        assert_eq!(new.finalize(QUEUES).await, Ok(()));
-        assert!(has_enabled(&nodes, controller, QUEUES), "what comes next may need it");
-        assert_eq!(new.finalize(QUEUES).await, Ok(()), "it is on already");
-        nodes.backend.sleep(Duration::from_secs(3)).await;
-        assert!((0..3).all(|node| has_enabled(&nodes, node, QUEUES)));
+        nodes.assert_level(0..4, Level::V0_1_4).await;
 
-        assert!(old.finalize(QUEUES).await.is_err(), "its connection has ended");
-        let cluster = today.cluster.unwrap();
-        let refused =
-            verify_membership(&nodes.backend, &old.roster, address, cluster).await.unwrap_err().message;
-        assert_eq!(refused, "the cluster uses features 0x8: upgrade this node, which lacks them");
-        assert_eq!(verify_membership(&nodes.backend, &new.roster, address, cluster).await, Ok(third != 0));
+        // The third node returns to 0.1.4, whose requests for single features need no other node.
+        let controller = nodes.controller_as_member().await;
+        assert_ne!(controller.0, NodeId(3));
+        nodes.kill(2);
+        let old = FakeNode::start(&nodes, previous, controller.clone());
+        assert_eq!(old.finalize(Feature::Transactions.bit()).await, Ok(()));
+        let message = old.finalize(Level::NEWEST.features()).await.unwrap_err().message;
+        assert_eq!(message, "node 3 runs an earlier release than 0.2.0; upgrade it first");
+        assert!(old.finalize(1 << 62).await.unwrap_err().message.contains("0x4000000000000000; upgrade it"));
 
-        (0..3).for_each(|node| nodes.kill(node));
-        (0..3).for_each(|node| nodes.start(node));
+        nodes.start(2);
         nodes.wait_ready().await;
-        assert_eq!(who(third).await.features_needed, needed | QUEUES, "features survive a restart");
-        nodes.create("orders", 1, -1).await;
-    });
-}
-
-#[test]
-fn security_is_initialized_only_when_all_nodes_support_it() {
-    const SECURITY: u64 = Feature::Security.bit();
-    each_unstarted(1, |nodes| async move {
-        nodes.grow_from_used_directory().await;
-        let controller = nodes.leaders().await.0.unwrap();
-        let third = (controller + 1) % 3;
-        let there = nodes.identity_of(controller).await;
-        let today = nodes.identity_of(third).await;
-        let addresses = vec![nodes.machine(controller).address(PEERS)];
-        let place =
-            (there.node.unwrap(), Member { directory: there.directory, is_replacement: false, addresses });
-        let credentials = flumen_simulated_node::credentials("password");
-        let init = |admin: &str| SecurityChange::Init {
-            mode: SecurityMode::Observe,
-            secret: [1; 32],
-            admin: admin.into(),
-            credentials: credentials.clone(),
-        };
-        let change = async |from: &FakeNode, change| {
-            from.router.call_node(from.controller, CONTROLLER, ChangeSecurity(change)).await.map(drop)
-        };
-        let is_finalized = async || nodes.identity_of(controller).await.features_needed & SECURITY != 0;
-
-        nodes.kill(third);
-        let old = FakeNode::start(
-            &nodes,
-            Identity { features_known: FEATURES_KNOWN & !SECURITY, ..today },
-            place.clone(),
+        nodes.assert_level(0..4, Level::V0_1_4).await;
+        assert_eq!((finalize().await, finalize().await), (Ok(()), Ok(())));
+        nodes.assert_level(0..4, Level::V0_2_0).await;
+        assert!(old.finalize(0).await.is_err(), "its connection has ended");
+        let (address, cluster) = (controller.1.addresses[0], previous.cluster.unwrap());
+        let refused = verify_membership(&nodes.backend, &old.roster, address, cluster).await.unwrap_err();
+        assert_eq!(
+            refused.message,
+            "the cluster uses features 0x80000000: upgrade this node, which lacks them"
         );
-        let expected =
-            format!("node {} runs a release that cannot read users and ACLs; upgrade it first", third + 1);
-        assert_eq!(change(&old, init("admin")).await.unwrap_err().message, expected);
-        let as_command = ChangeMetadata(Box::new(Command::Security(init("admin"))));
-        let refused = old.router.call_node(old.controller, CONTROLLER, as_command).await;
-        assert_eq!(refused.unwrap_err().message, expected);
-        let set_mode = SecurityChange::SetMode(SecurityMode::Off);
-        assert_eq!(change(&old, set_mode.clone()).await.unwrap_err().code, Code::NotReady);
-
-        let new = FakeNode::start(&nodes, today, place);
-        assert_eq!(change(&new, init("")).await.unwrap_err().code, Code::InvalidCredential);
-        nodes.backend.sleep(Duration::from_millis(200)).await;
-        assert!(!is_finalized().await, "a rejected initialization enables nothing");
-        for request in [init("admin"), init("other"), set_mode] {
-            assert_eq!(change(&new, request).await, Ok(()));
-        }
-        nodes.backend.sleep(Duration::from_secs(2)).await;
-        assert!(is_finalized().await);
     });
 }
 

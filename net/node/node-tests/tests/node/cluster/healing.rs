@@ -78,7 +78,7 @@ fn replacing_a_dead_node_waits_neither_for_a_large_reassignment_nor_for_a_stale_
 }
 
 #[test]
-fn a_fresh_disk_replaces_its_predecessor_immediately_which_then_blocks_no_feature() {
+fn a_fresh_disk_replaces_its_predecessor_immediately() {
     each(1, |nodes| async move {
         let start = |node| nodes.start_with(node, |config| config.limits.replace_after_ms = 3_600_000);
         (0..3).for_each(|node| nodes.kill(node));
@@ -92,7 +92,6 @@ fn a_fresh_disk_replaces_its_predecessor_immediately_which_then_blocks_no_featur
         nodes.wait_ready().await;
         nodes.run_operation(AdminOperation::Look).await;
         assert!(!nodes.replica_nodes("orders").await.contains(&4));
-        nodes.admin_operation(AdminOperation::Finalize).await.unwrap();
     });
 }
 
@@ -113,21 +112,6 @@ fn a_node_that_was_drained_as_dead_gets_replicas_back_even_after_a_controller_fa
         nodes.backend.sleep(ms(3_000)).await;
         nodes.run_operation(AdminOperation::Look).await;
         assert_eq!(nodes.replicas_on("orders", 4).await, 3);
-    });
-}
-
-#[test]
-fn only_a_node_replacement_enables_reassignments_while_a_nodes_release_is_unknown() {
-    each_unstarted(1, |nodes| async move {
-        nodes.form_with_older_release().await.kill();
-        (0..2).for_each(|node| nodes.kill(node));
-        (0..2).for_each(|node| nodes.start(node));
-        nodes.backend.sleep(ms(6_000)).await;
-        let refused = nodes.admin_operation(AdminOperation::Balance).await.unwrap_err().message;
-        assert!(refused.contains("node 3 is unreachable"), "{refused}");
-        nodes.start(3);
-        nodes.wait_ready().await;
-        nodes.admin_operation(AdminOperation::Balance).await.unwrap();
     });
 }
 

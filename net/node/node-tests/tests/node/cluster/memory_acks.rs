@@ -100,15 +100,6 @@ fn a_sole_replica_waits_for_its_disk() {
 }
 
 #[test]
-fn a_cluster_with_an_older_node_refuses_the_setting() {
-    each_unstarted(1, |nodes| async move {
-        let _old = nodes.form_with_older_release().await;
-        let error = nodes.call_with_retry(&topic("replicated-memory")).await.unwrap_err();
-        assert!(error.code == Code::Unsupported && error.message.starts_with("node 3 "), "{error}");
-    });
-}
-
-#[test]
 fn a_conditional_append_and_its_refusal_wait_for_disks_also_when_forwarded() {
     each(1, |nodes| async move {
         let (leader, _, partition) = nodes.leader_with("replicated-memory").await;

@@ -206,15 +206,3 @@ fn the_hidden_replica_of_factor_two_is_never_named() {
         }
     });
 }
-
-#[test]
-fn a_cluster_with_an_older_node_refuses_the_new_settings() {
-    each_unstarted(1, |nodes| async move {
-        let _old = nodes.form_with_older_release().await;
-        for (node, key, value) in
-            [(None, "leader_racks", "a"), (None, "metadata_voters", "5"), (Some(0), "maintenance", "true")]
-        {
-            assert_eq!(nodes.configure(node, key, value).await.unwrap_err().code, Code::Unsupported, "{key}");
-        }
-    });
-}

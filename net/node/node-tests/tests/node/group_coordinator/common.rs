@@ -51,6 +51,7 @@ pub async fn format(backend: MemBackend) {
             backend.sync_dir(dir).await.unwrap();
         }
     }
+    crate::common::create_superblock(&backend, &spec(0), 0).await;
 }
 
 /// Two shards on one core, connected as a node connects them.

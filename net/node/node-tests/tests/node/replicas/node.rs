@@ -6,14 +6,14 @@ use flumen_engine::ShardConfig;
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster, MemProcess};
-use flumen_log::superblock::{FORMAT_VERSION, Feature, Superblock};
+use flumen_log::superblock::Feature;
 use flumen_log::{ShardLogSpec, journal};
 use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{NodeId, ShardId};
 use flumen_simulated_node::{follow_metadata, open_shard, start_shard};
 use std::cell::RefCell;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 use uuid::Uuid;
 
@@ -104,22 +104,5 @@ async fn format(backend: &MemBackend, spec: &ShardLogSpec) {
         backend.sync_dir(dir).await.unwrap();
     }
     journal::format(backend, &spec.journal_spec(), |_, _| {}).await.unwrap();
-    let superblock = Superblock {
-        sequence: 1,
-        format_version: FORMAT_VERSION,
-        reader_version_min: FORMAT_VERSION,
-        finalized_version: FORMAT_VERSION,
-        features: 0,
-        directory_id: spec.directory_id,
-        cluster_id: Uuid::nil(),
-        node_name: String::new(),
-        shards: 1,
-        layout: Default::default(),
-        journal_files: JOURNAL_FILES as u32,
-        journal_file_bytes: spec.journal_file_bytes,
-        created_ms: 0,
-        member: None,
-    };
-    superblock.create(backend, Path::new(DATA)).await.unwrap();
-    Superblock::enable_feature(backend, Path::new(DATA), Feature::Cluster).await.unwrap();
+    crate::common::create_superblock(backend, spec, Feature::Cluster.bit()).await;
 }

@@ -4,6 +4,7 @@ use crate::replicas::cluster::{Cluster, NODES};
 use crate::replicas::some;
 use flumen_engine::metadata::{AlterTopic, Command};
 use flumen_engine::offsets::{self, Bounds, Commit, Entry, SubscriptionName};
+use flumen_engine::{Feature, Level};
 use flumen_io::IoBackend;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Offset, PartitionNumber, RaftGroupId, UnixMillis};
@@ -109,5 +110,21 @@ fn a_topic_deleted_before_it_has_a_leader_does_not_delay_newer_metadata() {
         }
         let took = cluster.now().since(began);
         assert!(took < Duration::from_secs(2), "{took:?}");
+    });
+}
+
+#[test]
+fn a_majority_enables_the_oldest_level_before_its_first_change() {
+    some(5, |cluster| async move {
+        let features = |node| cluster.network.shard(node).unwrap().controller().unwrap().view().features();
+        assert!((0..NODES).all(|node| !Level::OLDEST.is_in(features(node))));
+        cluster.kill(2, false);
+        cluster.create_topic_with("jobs", 1, &[("queue", "true")]).await;
+        cluster.boot(2);
+        cluster.sleep(3_000, 3_001).await;
+        for node in 0..NODES {
+            assert_eq!(features(node), Feature::Cluster.bit() | Level::OLDEST.features());
+            assert!(cluster.network.shard(node).unwrap().log().has_term_ids());
+        }
     });
 }

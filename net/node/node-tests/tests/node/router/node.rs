@@ -67,6 +67,9 @@ impl Node {
         };
         backend.create_dir_all(&log.dir).await.unwrap();
         journal::format(&backend, &log.journal_spec(), |_, _| {}).await.unwrap();
+        if core == 0 {
+            crate::common::create_superblock(&backend, &log, 0).await;
+        }
         let config = ShardConfig {
             drive: Default::default(),
             node: NodeId::FIRST,

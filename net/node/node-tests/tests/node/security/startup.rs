@@ -221,9 +221,8 @@ fn a_node_or_cluster_that_is_asked_to_observe_runs_without_security_until_it_enf
 }
 
 #[test]
-fn a_restart_with_security_does_not_wait_for_nodes_that_cannot_confirm_the_feature() {
+fn a_restart_with_security_does_not_wait_for_an_offline_node() {
     run(4, Setup { is_started: false, ..unsecured(3) }, |s| async move {
-        // A cluster that grows from a used directory enables features only on first use.
         s.start_with(1, |config| config.cluster = None);
         s.wait_ready().await;
         s.kill(1);
@@ -237,8 +236,6 @@ fn a_restart_with_security_does_not_wait_for_nodes_that_cannot_confirm_the_featu
         s.kill(5);
         s.backend.sleep(10 * SECOND).await;
         s.restart_with(4, observing).await;
-        assert!(s.tables(4).mode().is_none() && s.is_open(4).await);
-        s.start(5);
         s.wait("it observes", async || (s.tables(4).mode() == Some(SecurityMode::Observe)).then_some(()))
             .await;
         s.native(4, 0, ADMIN).await;

@@ -3,7 +3,6 @@
 use super::error_codes::*;
 use super::*;
 use crate::common::kafka::text;
-use crate::common::log;
 use flumen_model::TopicId;
 use flumen_wire::{
     AcknowledgeRequest, AcknowledgeType, AcquireRequest, ListOffsetsRequest, OffsetOf, TrimRequest,
@@ -161,12 +160,9 @@ fn a_transaction_ends_on_a_full_disk() {
 }
 
 #[test]
-fn a_directory_keeps_its_format_until_the_first_transactional_producer() {
+fn requests_before_the_first_transactional_producer_get_their_usual_responses() {
     on_node(&[], async |node| {
-        log::capture();
         let absent = Producer { id: 1, epoch: 0, ..Producer::named("a") };
-        let upgrades =
-            || log::take().iter().filter(|line| format!("{line:?}").contains("on-disk format")).count();
         assert_eq!(
             [node.code(5, absent.end(false)).await, node.code(12, absent.produce("t", "k", "v")).await],
             [INVALID_PRODUCER_ID_MAPPING, INVALID_PRODUCER_ID_MAPPING]
@@ -175,9 +171,5 @@ fn a_directory_keeps_its_format_until_the_first_transactional_producer() {
             [node.code(1, absent.abort_as_operator("t")).await, node.code(4, init_producer()).await],
             [0, 0]
         );
-        assert_eq!(upgrades(), 0);
-        log::capture();
-        node.producer("a").await;
-        assert_eq!(upgrades(), 1);
     });
 }

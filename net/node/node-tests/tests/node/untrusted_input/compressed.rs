@@ -4,7 +4,6 @@
 use super::*;
 use crate::common::kafka::{KAFKA, KafkaClient, listening, produce_of};
 use flumen_kafka::{Api, codes};
-use flumen_log::superblock::{Feature, Superblock};
 use flumen_model::ProducerId;
 use flumen_model::batch::{BATCH_HEADER_BYTES, Sequence};
 use kafka_protocol::messages::ProduceResponse;
@@ -146,23 +145,6 @@ fn the_topic_setting_turns_validation_off_and_stored_batches_stay_readable() {
         let fetch =
             FetchRequest { group: raft_group, offset: Offset(0), bytes_max: 1, wait_ms: 0, bytes_min: 0 };
         assert_eq!(client.call(&fetch).await.unwrap().batches[16..], broken[16..]);
-    });
-}
-
-#[test]
-fn the_directory_gets_the_feature_bit_only_when_a_topic_names_the_setting() {
-    attack(33, |backend, raft_group| async move {
-        let has_bit = async || {
-            let (superblock, _) = Superblock::read(&backend, &config(1).data).await.unwrap().unwrap();
-            superblock.has(Feature::CompressionValidation)
-        };
-        let client = NativeClient::connect(&backend, 0).await;
-        let valid = wrap(Compression::Lz4, 1, &payload(Compression::Lz4, 1_000));
-        assert_eq!(native(&client, raft_group, &valid).await, Ok(0));
-        assert!(!has_bit().await);
-        let settings = vec![(SETTING.into(), "false".into())];
-        client.call(&CreateTopicRequest { name: "trusted".into(), partitions: 1, settings }).await.unwrap();
-        assert!(has_bit().await);
     });
 }
 
