@@ -3,10 +3,11 @@ module flumen/workers
 go 1.27.0
 
 require (
+	// It matches the iggy-server 0.8 that the benchmark measures.
 	github.com/apache/iggy/foreign/go v0.8.0
 	github.com/nats-io/nats.go v1.56.0
 	github.com/twmb/franz-go v1.22.6
-	github.com/twmb/franz-go/pkg/kadm v1.20.1
+	github.com/twmb/franz-go/pkg/kadm v1.20.2
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3
 )
 

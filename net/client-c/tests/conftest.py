@@ -22,7 +22,7 @@ def usr():
         usr = Path(root, "usr")
         os.environ.update(PKG_CONFIG_PATH=f"{usr}/lib/pkgconfig", LD_LIBRARY_PATH=f"{usr}/lib", CFLAGS=FLAGS, CXXFLAGS=FLAGS)
         script = """cmake -S share/flumen/examples -B build -DCMAKE_PREFIX_PATH="$PWD" && cmake --build build -j 2 &&
-            cc -std=c99 -pthread $CFLAGS "$0" $(pkg-config --cflags --libs flumen) -o build/api"""
+            cc -std=c23 -pthread $CFLAGS "$0" $(pkg-config --cflags --libs flumen) -o build/api"""
         subprocess.run(["sh", "-c", script, HERE / "api.c"], cwd=usr, check=True)
         yield usr
 

@@ -4,11 +4,12 @@ go 1.27.0
 
 require (
 	github.com/IBM/sarama v1.63.0
+	// An old client on purpose, for the suite old-clients.
 	github.com/Shopify/sarama v1.38.1
 	github.com/jcmturner/gokrb5/v8 v8.4.4
 	github.com/segmentio/kafka-go v0.4.51
 	github.com/twmb/franz-go v1.22.6
-	github.com/twmb/franz-go/pkg/kadm v1.20.1
+	github.com/twmb/franz-go/pkg/kadm v1.20.2
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3
 	github.com/twmb/franz-go/pkg/sasl/kerberos v1.1.1
 )

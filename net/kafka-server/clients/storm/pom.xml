@@ -5,6 +5,7 @@
   <artifactId>word-count</artifactId>
   <version>1</version>
   <properties>
+    <!-- 2.8 is the last line with a Kafka spout, and 2.8.4 was published without its parent POM. -->
     <storm>2.8.3</storm>
   </properties>
   <dependencies>
