@@ -49,6 +49,7 @@ pub const CRATES: &[CrateEntry] = &[
     entry("flumen-service", 3, 3, "the per-shard service"),
     entry("flumen-access", 3, 2, "access control"),
     entry("flumen-controller", 3, 2, "the cluster controller"),
+    entry("flumen-fetch", 3, 2, "reads that wait"),
     entry("flumen-mirror", 3, 2, "mirrors"),
     entry("flumen-peers", 3, 2, "connections between nodes"),
     entry("flumen-rpc", 3, 1, "RPC between cores and nodes"),

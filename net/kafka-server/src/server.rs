@@ -12,6 +12,7 @@ use crate::spares::Spares;
 use flumen_access::QuotaBuckets;
 use flumen_connection::{Connections, SWEEP_INTERVAL, Transport};
 use flumen_engine::Shard;
+use flumen_fetch::CoreFetches;
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_kafka::fetch::FetchTopic;
@@ -34,6 +35,7 @@ pub struct Server<B: IoBackend> {
     budgets: Budgets,
     pub(crate) quota_buckets: Arc<QuotaBuckets>,
     pub(crate) consumers: ConsumerCounts,
+    pub(crate) fetches: Rc<CoreFetches<B>>,
     pub(crate) spare_produces: Spares<ProduceState>,
     pub(crate) spare_fetches: Spares<Vec<FetchTopic>>,
     last_session_id: Cell<i32>,
@@ -56,6 +58,7 @@ impl<B: IoBackend> Server<B> {
         let budgets = Budgets::new(shard.limits());
         Rc::new(Server {
             lock_keeper: LockKeeper::new(shard.backend().clone(), router.clone()),
+            fetches: CoreFetches::new(&router),
             router,
             shard,
             send: Box::new(send),

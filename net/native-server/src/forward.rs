@@ -7,14 +7,9 @@ use crate::context::RequestContext;
 use bytes::BytesMut;
 use flumen_engine::{AckSink, Acks, Leadership};
 use flumen_io::IoBackend;
-use flumen_io::local::{Either, select2};
-use flumen_model::node::transactions::Isolation;
-use flumen_model::{Code, NodeId, Offset, RaftGroupId, Result, ShardId};
-use flumen_rpc::{
-    Append, AwaitParked, FetchBounds, FetchPart, FetchSource, FetchedPart, PARKED, Request, single_result,
-};
+use flumen_model::{Code, NodeId, RaftGroupId, Result, ShardId};
+use flumen_rpc::{Append, AwaitParked, PARKED, Request, single_result};
 use std::rc::Rc;
-use std::time::Duration;
 
 /// The limit on batches that one connection has in flight to other nodes. Above it, the connection is not
 /// read.
@@ -60,30 +55,6 @@ impl<B: IoBackend> Connection<B> {
                 this.appended(slot, appended);
             }
         }));
-    }
-
-    /// Fetches from the partition's leader, which waits for `bytes_min`. Fails early if the client
-    /// disconnects or loses its right to read.
-    pub(crate) async fn fetch_from(
-        &self,
-        leader: ShardAddress,
-        (raft_group, offset): (RaftGroupId, Offset),
-        (bytes_max, bytes_min): (usize, usize),
-        wait: Duration,
-    ) -> Result<FetchedPart> {
-        let bounds =
-            FetchBounds { bytes_max, bytes_min, wait, was_refused: false, isolation: Isolation::Filtered };
-        let part =
-            FetchPart { raft_group, leader_epoch: None, offset, bytes_max, source: FetchSource::Leader };
-        let interruption = self.interruption(|| self.context.authorize_read(raft_group));
-        // A task of its own, because a fetch from this core's shard must run to its end to unregister itself.
-        let router = self.context.router.clone();
-        let fetch =
-            self.context.shard.backend().spawn(async move { router.fetch_at(leader, bounds, part).await });
-        match select2(fetch, interruption).await {
-            Either::Left(fetched) => fetched,
-            Either::Right(error) => Err(error),
-        }
     }
 }
 

@@ -17,13 +17,14 @@ const PURE: [&str; 8] = [
 ];
 
 /// Folders that may do I/O only through the I/O traits.
-const THROUGH_IO_TRAITS: [&str; 11] = [
+const THROUGH_IO_TRAITS: [&str; 12] = [
     "engine/src/",
     "engine/log/src/",
     "net/security/access/src/",
     "net/connection/src/",
     "net/native-server/src/",
     "net/cluster/rpc/src/",
+    "net/cluster/fetch/src/",
     "net/cluster/service/src/",
     "net/cluster/controller/src/",
     "net/cluster/peers/src/",

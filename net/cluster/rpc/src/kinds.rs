@@ -70,10 +70,13 @@ macro_rules! with_rpc_kinds {
                 123 ReportRenewalLag -> () => report_renewal_lag;
                 124 MarkStarted -> () => mark_started;
             }
-            // The shard starts the handler at once.
-            shard {
+            // The shard's delayed fetches, in `flumen-fetch`.
+            fetches {
                 2 Fetch -> Vec<Result<FetchedPart>> => fetch;
                 3 CompleteFetch -> () => complete_fetch [ordered];
+            }
+            // The shard starts the handler at once.
+            shard {
                 7 LeaderEpochs -> Vec<Result<u32>> => leader_epochs;
                 8 DiskBytes -> Vec<Result<u64>> => disk_bytes;
                 10 TransferLeadership -> () => transfer_leadership;

@@ -1,7 +1,6 @@
 //! Requests from workers to a queue's partitions. Like those in `request.rs`, they are plain values.
 
-use crate::fetch::FetchId;
-use crate::request::CompleteFetch;
+use crate::request::{CompleteFetch, FetchId};
 use crate::router::Router;
 use bytes::Bytes;
 use flumen_engine::share_partitions::JobQuery;

@@ -2,7 +2,7 @@
 //! type determines its response type. Errors are the engine's, and each protocol maps their codes to its own.
 //! `kinds.rs` has the table that pairs them.
 
-use crate::fetch::FetchId;
+use crate::codec::malformed;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::Command;
 use flumen_engine::{Acks, Appended, ReadFrom};
@@ -60,8 +60,8 @@ pub struct Fetch {
     /// The fetch completes before `wait` is over once it has this many bytes.
     pub bytes_min: usize,
     /// Other shards of the caller's node contribute to the same response. An oversized batch may then not
-    /// fit, and the shard reports each partition's next change: see
-    /// [`WatchedFetches`](crate::WatchedFetches).
+    /// fit, and the shard reports each partition's next change to a
+    /// [`ChangeListener`](crate::ChangeListener).
     pub is_multi_shard: bool,
     /// The maximum time to wait for `bytes_min`.
     pub wait: Duration,
@@ -71,6 +71,17 @@ pub struct Fetch {
     /// It is not sent between nodes, where only native clients' fetches go: they get the default.
     #[rkyv(with = Skip)]
     pub isolation: Isolation,
+}
+
+/// Identifies a fetch: the core that sent it, and a number that is unique on that core.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FetchId {
+    /// The node of the core.
+    pub node: NodeId,
+    /// The core that sent the fetch.
+    pub core: usize,
+    /// The fetch's number, which is unique on the core that sent it.
+    pub number: u64,
 }
 
 /// One partition of a fetch.
@@ -302,4 +313,9 @@ pub struct ReaderHeartbeat {
     pub reader: u64,
     /// False unregisters the reader.
     pub is_active: bool,
+}
+
+/// The result of a request for a single item. An empty response from another node is an error.
+pub fn single_result<T>(mut responses: Vec<Result<T>>) -> Result<T> {
+    responses.pop().unwrap_or_else(|| Err(malformed()))
 }

@@ -4,15 +4,13 @@
 
 mod validation;
 
-use crate::fetch::FetchId;
 use crate::handler::{PendingResponse, RequestHandler};
 use crate::isr::{IsrReports, Replicas};
 use crate::kinds::{AnyRequest, AnyResponse, Request};
 use crate::leaders::{Leaders, UpdateSource};
 use crate::relay::Relays;
 use crate::remote::RemoteCalls;
-use crate::shared_fetch::SharedFetches;
-use crate::watched_fetch::Changes;
+use crate::request::FetchId;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::oneshot::{Receiver, Sender, oneshot};
 use flumen_engine::{Leadership, Shard};
@@ -58,6 +56,15 @@ pub enum Message {
     Relays(BTreeMap<NodeId, NodeId>),
 }
 
+/// The receiver of the changes that shards report to a multi-shard fetch of this core.
+pub trait ChangeListener {
+    /// These partitions have changed since the fetch read them.
+    fn on_changes(&self, partitions: Vec<RaftGroupId>);
+
+    /// The node is shutting down.
+    fn on_close(&self);
+}
+
 /// A call that waits for a response from another core.
 struct PendingCall {
     core: usize,
@@ -78,9 +85,8 @@ pub struct Router<B: IoBackend> {
     pending: RefCell<Slab<PendingCall>>,
     /// Calls to other nodes; unset on a standalone node.
     pub(crate) remote: OnceCell<RemoteCalls>,
-    /// This core's fetches that span several shards, by number.
-    pub(crate) watched_fetches: RefCell<BTreeMap<u64, Rc<Changes>>>,
-    pub(crate) shared_fetches: SharedFetches,
+    /// By the number of their fetch.
+    change_listeners: RefCell<BTreeMap<u64, Rc<dyn ChangeListener>>>,
     fetches: Cell<u64>,
     validation: Validation,
     closed: Cell<bool>,
@@ -105,8 +111,7 @@ impl<B: IoBackend> Router<B> {
             isr: IsrReports::default(),
             pending: RefCell::default(),
             remote: OnceCell::new(),
-            watched_fetches: RefCell::default(),
-            shared_fetches: SharedFetches::default(),
+            change_listeners: RefCell::default(),
             fetches: Cell::new(0),
             validation: Validation::default(),
             closed: Cell::new(false),
@@ -280,13 +285,25 @@ impl<B: IoBackend> Router<B> {
         receiver
     }
 
+    /// Allocates the id of a fetch whose changes go to `listener`, until [`Router::remove_change_listener`].
+    pub fn add_change_listener(&self, listener: Rc<dyn ChangeListener>) -> FetchId {
+        let fetch_id = self.next_fetch_id();
+        self.change_listeners.borrow_mut().insert(fetch_id.number, listener);
+        fetch_id
+    }
+
+    /// Discards further reports for a fetch.
+    pub fn remove_change_listener(&self, fetch_id: FetchId) {
+        self.change_listeners.borrow_mut().remove(&fetch_id.number);
+    }
+
     /// Reports changed partitions to the core that fetched them.
     pub fn report_changes(&self, fetch_id: FetchId, partitions: Vec<RaftGroupId>) {
         if fetch_id.core != self.core {
             // A stopped core needs no report.
             let _ = (self.send)(fetch_id.core, Message::PartitionsChanged(fetch_id, partitions));
-        } else if let Some(changes) = self.watched_fetches.borrow().get(&fetch_id.number) {
-            changes.add(partitions);
+        } else if let Some(listener) = self.change_listeners.borrow().get(&fetch_id.number) {
+            listener.on_changes(partitions);
         }
     }
 
@@ -331,7 +348,7 @@ impl<B: IoBackend> Router<B> {
     /// Rejects further appends to this core's shards, and completes their waiting fetches.
     pub fn close(&self) {
         self.handlers.borrow().values().for_each(|handler| handler.close());
-        self.watched_fetches.borrow().values().for_each(|changes| changes.close());
+        self.change_listeners.borrow().values().for_each(|listener| listener.on_close());
     }
 
     /// Whether [`Router::shut_down`] was called. Background tasks stop then.

@@ -15,6 +15,9 @@ macro_rules! dispatch {
         reads { $(
             $_read:literal $read_kind:ident -> $_read_response:ty => $read_handler:ident $([$($_r:tt)*])?;
         )* }
+        fetches { $(
+            $_fetch:literal $fetch_kind:ident -> $_fetched:ty => $fetch_handler:ident $([$($_f:tt)*])?;
+        )* }
         shard { $($_number:literal $kind:ident -> $_response:ty => $handler:ident $([$($_s:tt)*])?;)* }
         $($role:ident { $(
             $_role:literal $role_kind:ident -> $_role_response:ty => $role_handler:ident $([$($_p:tt)*])?;
@@ -36,6 +39,10 @@ macro_rules! dispatch {
                         response.await
                     };
                     PendingResponse::boxed(after_acks, AnyResponse::$read_kind)
+                })*
+                $(AnyRequest::$fetch_kind(request) => {
+                    let response = service.fetches.clone().$fetch_handler(request);
+                    PendingResponse::boxed(response, AnyResponse::$fetch_kind)
                 })*
                 $(AnyRequest::$kind(request) => {
                     PendingResponse::boxed(service.$handler(request), AnyResponse::$kind)
@@ -70,11 +77,9 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
 
     fn close(&self) {
         self.appender.close();
-        self.watches.close();
         self.mirrors.iter().for_each(|mirrors| mirrors.close());
-        self.read_ahead.clear();
         self.transactions.iter().for_each(|coordinator| coordinator.close());
-        self.fetches.borrow().values().for_each(|fetch| fetch.complete());
+        self.fetches.close();
     }
 }
 

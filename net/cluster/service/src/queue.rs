@@ -2,10 +2,10 @@
 //! of its own.
 
 use crate::ShardService;
-use crate::fetch_waiter::FetchWaiter;
 use flumen_engine::share_partitions::{FinishedPage, JobPage, JobScan, PendingLocks};
 use flumen_engine::shares::{AcknowledgeType, HeldJobs, Holder, Share, Suspects};
 use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
+use flumen_fetch::FetchWaiter;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::{RaftGroupId, Result};
@@ -54,8 +54,7 @@ impl<B: IoBackend> ShardService<B> {
         mode: AcquireMode,
         request: Acquire,
     ) -> impl Future<Output = Result<AcquireOutcome>> + 'static {
-        let waiter = Rc::new(FetchWaiter::default());
-        self.fetches.borrow_mut().insert(request.fetch_id, waiter.clone());
+        let waiter = self.fetches.add_waiter(request.fetch_id);
         async move {
             self.shard.wait_for_acked(|id| request.raft_groups.contains(&id)).await;
             let watcher: Rc<dyn Watcher> = waiter.clone();
@@ -68,7 +67,7 @@ impl<B: IoBackend> ShardService<B> {
             }
             let acquired = self.acquire_within(&mode, &request, &waiter).await;
             watched.into_iter().for_each(|(watch, partition)| partition.unwatch(watch));
-            self.fetches.borrow_mut().remove(&request.fetch_id);
+            self.fetches.remove_waiter(request.fetch_id);
             acquired
         }
     }

@@ -15,12 +15,13 @@ use crate::replica_selector::ReplicaSelector;
 use crate::sessions::Sessions;
 use bytes::Bytes;
 use flumen_engine::activity::Traffic;
+use flumen_fetch::{FetchBounds, PartitionRead, REFUSED_WAIT};
 use flumen_io::IoBackend;
 use flumen_kafka::fetch::{FetchPartitionResult, FetchReply, FetchRequest, SessionMode};
 use flumen_kafka::{Api, CurrentLeader, Header, codes};
 use flumen_model::security::QuotaKind;
 use flumen_model::{Code, Result};
-use flumen_rpc::{FetchBounds, FetchSource, FetchedPart, PartitionRead, REFUSED_WAIT};
+use flumen_rpc::{FetchSource, FetchedPart};
 pub(crate) use routes::FetchRoutes;
 use smallvec::SmallVec;
 use std::cell::OnceCell;
@@ -47,12 +48,15 @@ pub(crate) async fn fetch<B: IoBackend>(
     let (mut session, mut memory) =
         sessions.fetch.take().unwrap_or_else(|| (Box::default(), context.server.session_reservation()));
     let mut routes = sessions.fetch_routes.take().unwrap_or_else(|| FetchRoutes::new(context));
+    // After an error, the session and its routes are dropped, and the client starts again with a full fetch.
     if let Err(code) = enter_session(context, &mut session, &mut memory, header.version, &request) {
         return Ok(FetchReply::new(header, code, 0, 0, 0).finish(&[]));
     }
     // The session has the partitions now, so the next request can use their memory while this one waits.
     let entries = request.topics.iter().map(|topic| 1 + topic.partitions.capacity()).sum();
     context.server.spare_fetches.put(std::mem::take(&mut request.topics), entries);
+
+    // A client over its quota gets an empty response at once.
     let response = if let Some(throttle_ms) = context.throttle_before_fetch() {
         // Clients take an empty response to a full fetch to mean that no session was created.
         if request.session == SessionMode::Create {
@@ -65,23 +69,28 @@ pub(crate) async fn fetch<B: IoBackend>(
         let was_refused = sessions.last_fetch_failed.get();
         read(context, &request, was_refused, limit.bytes_max, &mut session, &mut routes, &mut fetched)
             .await?;
+
+        // If the next request only repeats these errors, it is delayed.
         let bytes = fetched.iter().map(PartitionResponse::bytes).sum();
         sessions.fetch_size.record(limit, bytes);
         sessions.last_fetch_failed.set(bytes == 0 && fetched.iter().any(|part| part.error != codes::NONE));
         if !request.rack.is_empty() {
             redirect_to_leaders(context, &request.rack, &session, &mut fetched);
         }
+
         routes.record_owners(context, bytes);
         session.record_response(&mut fetched);
         let leaders: Vec<CurrentLeader> = fetched.iter().filter_map(|part| part.leader).collect();
         let reply =
             reply(header, request.session, &session, &mut fetched, context.charge(QuotaKind::Fetch, bytes));
+        // The brokers are looked up only if a partition names its new leader (KIP-951).
         if leaders.is_empty() {
             reply.finish(&[])
         } else {
             reply.finish(&context.brokers().endpoints(leaders))
         }
     };
+
     // A session without an id is only a cache, and must not take the memory of a real one.
     let are_kept = routes.reserve(context, if session.id() == 0 { session.bytes() } else { 0 });
     sessions.fetch_routes.set(are_kept.then_some(routes));
@@ -102,6 +111,8 @@ fn enter_session<B: IoBackend>(
         session.advance(id, epoch, version, request)?;
         return memory.resize(session.bytes()).then_some(()).ok_or(codes::FETCH_SESSION_ID_NOT_FOUND);
     }
+
+    // A full request replaces the session, also if the client wants no new one.
     session.replace(version, request);
     memory.set(0);
     let is_created = request.session == SessionMode::Create && memory.resize(session.bytes());
@@ -122,6 +133,7 @@ async fn read<B: IoBackend>(
     let rights = context.access.version();
     routes.update(context, session, &request.rack, fetched);
     let bounds = bounds(request, was_refused, bytes_max, session, fetched);
+
     if routes.watched.shards().next().is_some() {
         let brokers = OnceCell::new();
         for read in routes.watched.fetch(bounds, |key| session.partition(key).rank).await {
@@ -135,12 +147,17 @@ async fn read<B: IoBackend>(
             fetched.push(response);
         }
     } else if was_refused {
+        // No shard delays this request, and some clients never back off by themselves.
         context.server.backend().sleep(bounds.wait.min(REFUSED_WAIT)).await;
     }
+
+    // The client may have lost its login or a right during the wait.
     if context.access.version() != rights {
         context.access.check_session()?;
         drop_revoked_records(context, session, fetched);
     }
+
+    // The shards have applied the size limit each to its own share.
     fetched.sort_unstable_by_key(|part| session.partition(part.key).rank);
     fit(fetched, bounds.bytes_max);
     for part in fetched.iter().filter(|part| !part.records.is_empty()) {
@@ -150,6 +167,7 @@ async fn read<B: IoBackend>(
     Ok(())
 }
 
+/// The limits for the shards. `refused` has the partitions that none of them will read.
 fn bounds(
     request: &FetchRequest,
     was_refused: bool,
@@ -161,11 +179,13 @@ fn bounds(
     // that the client can correct it at once.
     let client_errors = [Code::OffsetOutOfRange.kafka(), codes::NOT_LEADER_OR_FOLLOWER];
     let is_urgent = !was_refused && refused.iter().any(|part| client_errors.contains(&part.error));
+
     // Some clients apply their size limit to the whole response, headers included. Round the header size
     // up to a coarse step: each request names slightly different partitions, and data that was read ahead
     // for one limit is read again for a smaller one.
     let heads_bytes = session.heads_bytes().next_multiple_of((bytes_max / 256).max(1));
     let bytes_max = bytes_max - heads_bytes.min(bytes_max / 2);
+
     FetchBounds {
         bytes_max,
         bytes_min: usize::try_from(request.bytes_min).unwrap_or(0).min(bytes_max),
@@ -264,6 +284,7 @@ fn reply(
 ) -> FetchReply {
     let mut changed = SmallVec::<usize, 4>::new();
     let keys = if let SessionMode::Incremental { .. } = mode {
+        // Sorted by topic, so that the response names each once.
         fetched.retain(|part| !part.is_unchanged);
         fetched.sort_unstable_by_key(|part| {
             let known = session.partition(part.key);
@@ -274,6 +295,7 @@ fn reply(
     } else {
         session.listed()
     };
+
     let topics = || keys.chunk_by(|one, next| is_same_topic(session, *one, *next));
     let mut reply = FetchReply::new(header, codes::NONE, session.id(), topics().count(), throttle_ms);
     let mut fetched = fetched.iter_mut().peekable();
@@ -282,12 +304,14 @@ fn reply(
         reply.topic(&session.partition(keys[0]).topic, keys.len());
         for key in keys {
             let known = session.partition(*key);
+            // A partition that was not read is as the client last saw it.
             let part = fetched.next_if(|part| part.key == *key).unwrap_or(&mut unread);
             let offsets = known.sent.unwrap_or([part.high_watermark, part.last_stable, part.log_start]);
             let [high_watermark, last_stable, log_start] =
                 offsets.map(|offset| if part.error == codes::NONE { signed(offset.0) } else { -1 });
             let head = FetchPartitionResult {
                 number: known.requested.number,
+                // Clients follow a redirect only in a response without an error.
                 error: if part.read_replica.is_some() { codes::NONE } else { part.error },
                 read_replica: part.read_replica,
                 high_watermark,

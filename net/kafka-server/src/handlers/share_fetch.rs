@@ -24,6 +24,7 @@ use flumen_engine::activity::Traffic;
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::metadata::Topic;
 use flumen_engine::shares::{Acquired, Member, Rules, Share};
+use flumen_fetch::REFUSED_WAIT;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::share::{KafkaError, SharePartition, ShareReply, ShareRequest};
@@ -31,8 +32,7 @@ use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::security::{Operation, QuotaKind};
 use flumen_model::{RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use flumen_rpc::{
-    AcquireOutcome, AcquiredRecords, CloseShareSession, LeaveQueue, REFUSED_WAIT, ShareAcquireParams,
-    single_result,
+    AcquireOutcome, AcquiredRecords, CloseShareSession, LeaveQueue, ShareAcquireParams, single_result,
 };
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

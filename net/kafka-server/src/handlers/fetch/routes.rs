@@ -8,10 +8,11 @@ use crate::context::RequestContext;
 use crate::fetch_session::{FetchSession, PartitionResponse};
 use crate::handlers::{known_epoch, partition};
 use crate::replica_selector::ReplicaSelector;
+use flumen_fetch::WatchedFetches;
 use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_model::{Code, Offset};
-use flumen_rpc::{FetchPart, FetchSource, WatchedFetches};
+use flumen_rpc::{FetchPart, FetchSource};
 use std::sync::Arc;
 
 /// The routes of one [`FetchSession`] on one core.
@@ -28,7 +29,7 @@ impl<B: IoBackend> FetchRoutes<B> {
         let memory = context.server.budgets().watches.empty_reservation();
         let consumer = context.server.consumers.add(context.router().core());
         Box::new(FetchRoutes {
-            watched: WatchedFetches::new(context.router()),
+            watched: WatchedFetches::new(&context.server.fetches),
             valid_for: None,
             memory,
             consumer,
@@ -52,12 +53,15 @@ impl<B: IoBackend> FetchRoutes<B> {
         refused: &mut Responses,
     ) {
         session.take_abandoned().for_each(|raft_group| self.watched.remove(raft_group));
+
         // The choice of a replica also depends on the ISR, which has no version.
         let selector = ReplicaSelector::new(context, rack);
         let versions = selector
             .is_none()
             .then(|| (context.shard().with_view(|view| view.version()), context.access.version()));
         let is_stale = std::mem::replace(&mut self.valid_for, versions) != versions || versions.is_none();
+
+        // Neighboring partitions mostly have the same topic, which is then authorized once.
         let mut last_topic = None;
         session.take_changed(is_stale, |key, one| {
             let place = || {
@@ -83,6 +87,7 @@ impl<B: IoBackend> FetchRoutes<B> {
                 };
                 Ok((shard, part))
             });
+
             let old = std::mem::replace(&mut one.route, route.ok().map(|(_, part)| part.raft_group));
             // The client must get the state of a partition that has failed, even if nothing has changed.
             if let Some(old) = old.filter(|_| old != one.route || one.sent.is_none()) {

@@ -7,14 +7,14 @@ mod other_nodes;
 use crate::common::log;
 use bytes::BytesMut;
 use flumen_engine::Acks;
+use flumen_fetch::{CoreFetches, FetchBounds, WatchedFetches};
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_io::mem::{CoreFaults, Faults, MemWorld, Rate};
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
 use flumen_model::{Code, Offset, ProducerId, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_rpc::{
-    Append, CONTROLLER, CreateTopic, FetchBounds, FetchPart, FetchSource, FetchedPart, LeaderEpochs,
-    OffsetsByTime,
+    Append, CONTROLLER, CreateTopic, FetchPart, FetchSource, FetchedPart, LeaderEpochs, OffsetsByTime,
 };
 use node::{CoreMessage, Node, run};
 use std::future::Future;
@@ -103,7 +103,7 @@ async fn fetch(
         was_refused: false,
         isolation: Default::default(),
     };
-    let mut watched = flumen_rpc::WatchedFetches::new(&node.router);
+    let mut watched = WatchedFetches::new(&CoreFetches::new(&node.router));
     (0..).zip(homes).for_each(|(key, (shard, raft_group))| watched.set(key, *shard, part(*raft_group)));
     let mut reads = watched.fetch(bounds, |key| key as u64).await;
     reads.sort_by_key(|read| read.key);

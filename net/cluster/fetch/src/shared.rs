@@ -4,14 +4,14 @@
 //! Only records are shared. After an error or a timeout each client makes its own request, so it gets the
 //! partition's state from a time after its own fetch arrived.
 
-use crate::fetch::{FetchBounds, fetch_deadline, single_result};
-use crate::request::{FetchPart, FetchSource, FetchedPart};
-use crate::router::Router;
-use crate::watched_fetch::Changes;
+use crate::calls::fetch_from;
+use crate::limits::{FetchBounds, fetch_deadline};
+use crate::watched::Changes;
 use flumen_io::local::{DELIVERIES_PER_STEP, Either, Notify, select2, timeout, yield_to_deliveries};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::transactions::Isolation;
 use flumen_model::{Offset, RaftGroupId, Result, ShardId};
+use flumen_rpc::{FetchPart, FetchSource, FetchedPart, Router, single_result};
 use slab::Slab;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -112,15 +112,21 @@ impl SharedRead {
     }
 }
 
-/// The fetches of one partition that a core has in flight.
-#[derive(Default)]
-pub(crate) struct SharedFetches {
-    /// `None` while only one client waits. It makes its own request, which saves a task.
+/// The state that the [`WatchedFetches`](crate::WatchedFetches) of one core share.
+pub struct CoreFetches<B: IoBackend> {
+    pub(crate) router: Rc<Router<B>>,
+    /// The fetches of one partition in flight. `None` while only one client waits: it makes its own request,
+    /// which saves a task.
     reads: RefCell<BTreeMap<ReadKey, Option<Rc<SharedRead>>>>,
     completed: Cell<usize>,
 }
 
-impl<B: IoBackend> Router<B> {
+impl<B: IoBackend> CoreFetches<B> {
+    /// The state for the router's core.
+    pub fn new(router: &Rc<Router<B>>) -> Rc<CoreFetches<B>> {
+        Rc::new(CoreFetches { router: router.clone(), reads: RefCell::default(), completed: Cell::new(0) })
+    }
+
     /// Fetches one partition of this node for the client that waits on `client`, and has seen the partition's
     /// last stable offset and high watermark at `seen`.
     pub(crate) async fn fetch_shared(
@@ -133,7 +139,7 @@ impl<B: IoBackend> Router<B> {
         let key = ReadKey::of(shard, bounds, part);
         let shared = key.and_then(|key| self.join_read(key, bounds, part));
         if let Some(read) = &shared {
-            let deadline = fetch_deadline(self.backend().now(), bounds.wait);
+            let deadline = fetch_deadline(self.router.backend().now(), bounds.wait);
             read.wait(client, deadline).await;
             // The read may be older than the client's last one, and the ends must never move back.
             let is_current =
@@ -141,12 +147,19 @@ impl<B: IoBackend> Router<B> {
             if let Some(found) = read.found.get().filter(is_current) {
                 return Ok(found.clone());
             }
-            bounds.wait =
-                if client.is_closing() { Duration::ZERO } else { deadline.since(self.backend().now()) };
+            // The client's own request gets only the rest of its wait.
+            bounds.wait = if client.is_closing() {
+                Duration::ZERO
+            } else {
+                deadline.since(self.router.backend().now())
+            };
         }
-        let results = self.fetch_from(shard, bounds, vec![part]).await;
+
+        // This client is the first, cannot share, or got nothing from the shared read.
+        let results = fetch_from(&self.router, shard, bounds, vec![part]).await;
+        // The first client removes its marker, unless a second one has replaced it with a shared read.
         if let (Some(key), None) = (key, shared)
-            && let Entry::Occupied(entry) = self.shared_fetches.reads.borrow_mut().entry(key)
+            && let Entry::Occupied(entry) = self.reads.borrow_mut().entry(key)
             && entry.get().is_none()
         {
             entry.remove();
@@ -163,10 +176,10 @@ impl<B: IoBackend> Router<B> {
     ) -> Option<Rc<SharedRead>> {
         let start = || {
             let read = Rc::<SharedRead>::default();
-            drop(self.backend().spawn(self.clone().run_shared_read(key, bounds, part, read.clone())));
+            drop(self.router.backend().spawn(self.clone().run_shared_read(key, bounds, part, read.clone())));
             read
         };
-        match self.shared_fetches.reads.borrow_mut().entry(key) {
+        match self.reads.borrow_mut().entry(key) {
             Entry::Vacant(entry) => entry.insert(None).clone(),
             Entry::Occupied(entry) => Some(entry.into_mut().get_or_insert_with(start).clone()),
         }
@@ -179,18 +192,25 @@ impl<B: IoBackend> Router<B> {
         part: FetchPart,
         read: Rc<SharedRead>,
     ) {
-        let SharedFetches { reads, completed } = &self.shared_fetches;
-        let fetch = self.fetch_from(key.shard, FetchBounds { wait: SHARED_WAIT, ..bounds }, vec![part]);
-        let Either::Left(results) = select2(fetch, read.run_timer(self.backend())).await;
-        reads.borrow_mut().remove(&key);
+        let fetch =
+            fetch_from(&self.router, key.shard, FetchBounds { wait: SHARED_WAIT, ..bounds }, vec![part]);
+        let Either::Left(results) = select2(fetch, read.run_timer(self.router.backend())).await;
+
+        // Clients that arrive from now on need a read of their own.
+        let entry = self.reads.borrow_mut().remove(&key);
+        debug_assert!(
+            entry.flatten().is_some_and(|entry| Rc::ptr_eq(&entry, &read)),
+            "only this task ends it"
+        );
         if let Some(found) = single_result(results).ok().filter(|found| !found.records.is_empty()) {
             read.found.get_or_init(|| found);
         }
+
         let mut places = Vec::from_iter(read.clients.borrow().iter().map(|(place, _)| place));
         // Clients return in the order in which they were served, so without this the last would stay last.
-        let round = completed.replace(completed.get().wrapping_add(1));
+        let round = self.completed.replace(self.completed.get().wrapping_add(1));
         let first = round.wrapping_mul(DELIVERIES_PER_STEP) % places.len().max(1);
         places.rotate_left(first);
-        read.wake(self.backend(), &places).await;
+        read.wake(self.router.backend(), &places).await;
     }
 }

@@ -88,6 +88,10 @@ impl<B: IoBackend> ReadAhead<B> {
         if partition.remote().serves(part.offset) || part.offset < partition.log_start() {
             return None;
         }
+
+        // A read for a smaller limit also serves. One for less than half does so only for the client for
+        // which it was read ahead, or other clients would get small responses. A failed or empty read is
+        // repeated.
         let FetchPart { offset: from, bytes_max, source, .. } = part;
         let matches = |entry: &&Rc<Entry<B>>| {
             (entry.from, entry.partition.as_ptr()) == (from, Rc::as_ptr(partition))
@@ -99,6 +103,8 @@ impl<B: IoBackend> ReadAhead<B> {
         if let Some(entry) = self.entries.borrow().iter().rfind(matches) {
             return Some(entry.clone());
         }
+
+        // The disk is read in whole chunks, so a small read holds that much memory.
         let bytes = Some(bytes_max.max(CHUNK_BYTES)).filter(|bytes| self.make_space(*bytes))?;
         let entry = Rc::new(Entry {
             partition: Rc::downgrade(partition),
@@ -112,6 +118,8 @@ impl<B: IoBackend> ReadAhead<B> {
             completed: Notify::new(),
         });
         self.entries.borrow_mut().push(entry.clone());
+
+        // A task of its own, because no client may be waiting for it yet.
         let shard = self.shard.clone();
         let partition = partition.clone();
         let reading = entry.clone();

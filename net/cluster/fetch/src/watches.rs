@@ -1,7 +1,7 @@
-//! The partitions that a shard watches for [`WatchedFetches`](flumen_rpc::WatchedFetches). A watch ends with
+//! The partitions that a shard watches for [`WatchedFetches`](crate::WatchedFetches). A watch ends with
 //! its first report, so a client that has stopped fetching causes no further messages.
 
-use crate::ShardService;
+use crate::delayed::ShardFetches;
 use flumen_engine::{Partition, Watch, Watcher};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
@@ -65,13 +65,14 @@ impl<B: IoBackend> Watches<B> {
     }
 }
 
-impl<B: IoBackend> ShardService<B> {
-    /// Sends each client one report for all changes that have queued up, until the service closes.
+impl<B: IoBackend> ShardFetches<B> {
+    /// Sends each client one report for all changes that have queued up, until the shard closes.
     pub(crate) async fn report_changes(self: Rc<Self>) {
         let Watches { by_client, changes } = &self.watches;
         while let Some((first, router)) = changes.pop().await.zip(self.router.upgrade()) {
             let mut reports = BTreeMap::<FetchId, Vec<RaftGroupId>>::new();
             for (client, raft_group) in std::iter::successors(Some(first), |_| changes.try_pop()) {
+                // Only the first change of a partition finds its watch, and none after the client has left.
                 if let Some((partition, watch)) =
                     by_client.borrow_mut().get_mut(&client).and_then(|all| all.remove(&raft_group))
                 {

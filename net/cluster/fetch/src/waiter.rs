@@ -6,12 +6,11 @@ use std::cell::{Cell, RefCell};
 
 /// The watcher of one waiting request. Its keys are the indexes of the request's partitions.
 #[derive(Default)]
-pub(crate) struct FetchWaiter {
+pub struct FetchWaiter {
     /// The partitions that have changed since they were read, and for each whether it is in that list.
     changed: RefCell<(Vec<usize>, Vec<bool>)>,
     /// Appends do not wake the request until they add up to this many bytes.
     bytes_missing: Cell<usize>,
-    /// The request must complete now with the data that it has.
     must_complete: Cell<bool>,
     wake: Notify,
 }
@@ -22,12 +21,14 @@ impl FetchWaiter {
         self.wake.notify_one();
     }
 
-    pub(crate) fn must_complete(&self) -> bool {
+    /// Whether the request must complete now with the data that it has.
+    #[inline]
+    pub fn must_complete(&self) -> bool {
         self.must_complete.get()
     }
 
     /// Waits until a partition changes or the request must complete.
-    pub(crate) async fn woken(&self) {
+    pub async fn woken(&self) {
         self.wake.notified().await;
     }
 

@@ -2,13 +2,14 @@
 //! requests, and reports its next change once. So a fetch waits on the client's core, and visits only the
 //! partitions that changed or lag.
 
-use crate::fetch::{FetchBounds, FetchId, REFUSED_WAIT, fetch_deadline};
-use crate::request::{CompleteFetch, Fetch, FetchPart, FetchSource, FetchedPart};
-use crate::router::Router;
+use crate::calls::{fetch_from, fetch_until_first, request};
+use crate::limits::{FetchBounds, REFUSED_WAIT, fetch_deadline};
+use crate::shared::CoreFetches;
 use flumen_engine::table::RaftGroupTable;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_model::{Offset, RaftGroupId, Result, ShardId};
+use flumen_rpc::{ChangeListener, CompleteFetch, Fetch, FetchId, FetchPart, FetchSource, FetchedPart};
 use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -30,11 +31,6 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    pub(crate) fn add(&self, partitions: Vec<RaftGroupId>) {
-        self.partitions.borrow_mut().extend(partitions);
-        self.wake.notify_all();
-    }
-
     pub(crate) fn wake(&self) {
         self.wake.notify_all();
     }
@@ -48,9 +44,15 @@ impl Changes {
     pub(crate) fn is_closing(&self) -> bool {
         self.is_closing.get()
     }
+}
 
-    /// Ends the wait, because the node shuts down.
-    pub(crate) fn close(&self) {
+impl ChangeListener for Changes {
+    fn on_changes(&self, partitions: Vec<RaftGroupId>) {
+        self.partitions.borrow_mut().extend(partitions);
+        self.wake.notify_all();
+    }
+
+    fn on_close(&self) {
         self.is_closing.set(true);
         self.wake.notify_all();
     }
@@ -99,7 +101,7 @@ type Unread = (usize, u64, RaftGroupId);
 
 /// One client's watched partitions. Dropping it ends the watches.
 pub struct WatchedFetches<B: IoBackend> {
-    router: Rc<Router<B>>,
+    core: Rc<CoreFetches<B>>,
     id: FetchId,
     changes: Rc<Changes>,
     partitions: RaftGroupTable<Watched>,
@@ -127,12 +129,11 @@ impl<B: IoBackend> WatchedFetches<B> {
     pub const PARTITION_BYTES: usize = 320;
 
     /// Watches nothing yet.
-    pub fn new(router: &Rc<Router<B>>) -> WatchedFetches<B> {
-        let id = router.next_fetch_id();
+    pub fn new(core: &Rc<CoreFetches<B>>) -> WatchedFetches<B> {
         let changes = Rc::<Changes>::default();
-        router.watched_fetches.borrow_mut().insert(id.number, changes.clone());
+        let id = core.router.add_change_listener(changes.clone());
         let (partitions, ready, shards) = Default::default();
-        WatchedFetches { router: router.clone(), id, changes, partitions, ready, shards, requests: 0 }
+        WatchedFetches { core: core.clone(), id, changes, partitions, ready, shards, requests: 0 }
     }
 
     /// The number of partitions that were ever fetched.
@@ -166,6 +167,9 @@ impl<B: IoBackend> WatchedFetches<B> {
             is_ready: false,
             result: (0, 0),
         };
+
+        // A new offset or size limit leaves the watch valid. After any other change the partition must be
+        // read.
         let one = self.partitions.entry(part.raft_group).or_insert(new);
         if (one.key, one.shard, one.part.leader_epoch, one.part.source)
             != (Some(key), shard, part.leader_epoch, part.source)
@@ -198,6 +202,7 @@ impl<B: IoBackend> WatchedFetches<B> {
         self.shards.iter_mut().for_each(|shard| (shard.bytes, shard.is_lagging) = (0, false));
         let count = self.shards.iter().map(|shard| shard.partitions).sum::<usize>();
         let mut reads = Reads::new();
+
         let is_direct = count <= DIRECT_PARTITIONS_MAX && self.shards().count() == 1;
         // A request that does not wait would miss a report that is on its way.
         let reads_all = is_direct || bounds.wait.is_zero() || bounds.bytes_min == 0;
@@ -205,20 +210,25 @@ impl<B: IoBackend> WatchedFetches<B> {
             self.partitions.values_mut().for_each(|one| one.mark_ready(&mut self.ready));
         }
         let unread = self.take_unread(reads_all, &rank, &reads);
+        debug_assert!(!reads_all || unread.len() == count, "every current partition is read once");
+
+        // The crate's documentation gives the reason for each of these forms.
         if let [(shard, _, raft_group)] = unread[..]
             && count == 1
         {
             let one = &self.partitions[&raft_group];
             let (place, seen) = ((self.shards[shard].id, one.part), [one.last_stable, one.high_watermark]);
-            let result = self.router.fetch_shared(place, bounds, &self.changes, seen).await;
+            let result = self.core.fetch_shared(place, bounds, &self.changes, seen).await;
             self.record(&unread, [result], false, &mut reads);
         } else if is_direct {
-            let results =
-                self.router.fetch_from(self.shards[unread[0].0].id, bounds, self.parts(&unread)).await;
+            let shard = self.shards[unread[0].0].id;
+            let results = fetch_from(&self.core.router, shard, bounds, self.parts(&unread)).await;
             self.record(&unread, results, false, &mut reads);
         } else {
+            // Boxed, or its state would be moved with every fetch of the forms above.
             Box::pin(self.read_and_wait(bounds, unread, &rank, &mut reads)).await;
         }
+
         // The next request shows whether the client has taken the records.
         for read in &reads {
             self.partitions.entry(read.part.raft_group).and_modify(|one| one.mark_ready(&mut self.ready));
@@ -226,6 +236,7 @@ impl<B: IoBackend> WatchedFetches<B> {
         reads
     }
 
+    /// Reads `unread`, and then each partition whose change is reported, until the fetch is complete.
     async fn read_and_wait(
         &mut self,
         bounds: FetchBounds,
@@ -233,22 +244,27 @@ impl<B: IoBackend> WatchedFetches<B> {
         rank: &impl Fn(usize) -> u64,
         reads: &mut Reads,
     ) {
-        let began = self.router.backend().now();
+        let began = self.core.router.backend().now();
         let mut wait = bounds.wait;
         let mut rereads_left = REREADS_MIN + self.partitions.len() / PARTITIONS_PER_REREAD;
         loop {
+            // Nothing is unread if the client is at the end of all partitions, or only removed ones have
+            // changed.
             if !unread.is_empty() {
                 let results = self.read(bounds, &unread).await;
                 wait = wait_after(wait, bounds, &results);
                 self.record(&unread, results, true, reads);
             }
-            let left = fetch_deadline(began, wait).since(self.router.backend().now());
+
+            let left = fetch_deadline(began, wait).since(self.core.router.backend().now());
             if self.bytes() >= bounds.bytes_min || left.is_zero() {
                 return;
             }
+            // Without any bytes, a read repeats no work, so the reports remain the cheaper way.
             if self.bytes() > 0 && rereads_left == 0 {
                 return Box::pin(self.gather(FetchBounds { wait: left, ..bounds }, rank, reads)).await;
             }
+
             if !self.wait_for_change(left).await {
                 return;
             }
@@ -260,7 +276,7 @@ impl<B: IoBackend> WatchedFetches<B> {
     /// Waits for `bytes_min` on the shards, which count the appended bytes without reading them. Each waits
     /// for an equal part of the missing bytes, so the fetch cannot have enough before one of them responds.
     async fn gather(&mut self, bounds: FetchBounds, rank: &impl Fn(usize) -> u64, reads: &mut Reads) {
-        let router = self.router.clone();
+        let router = self.core.router.clone();
         let began = router.backend().now();
         let mut wait = bounds.wait;
         let count = self.shards().count();
@@ -270,6 +286,7 @@ impl<B: IoBackend> WatchedFetches<B> {
             let found = Vec::from_iter(self.shards.iter().map(|shard| shard.bytes));
             self.partitions.values_mut().for_each(|one| one.mark_ready(&mut self.ready));
             let unread = self.take_unread(true, rank, reads);
+
             let requests = unread.chunk_by(|one, next| one.0 == next.0).map(|unread| {
                 let shard = unread[0].0;
                 // A shard must return what it has returned before, and may fill the space that is left.
@@ -277,9 +294,12 @@ impl<B: IoBackend> WatchedFetches<B> {
                 let bytes_max = found[shard] + space;
                 let bounds =
                     FetchBounds { bytes_max, bytes_min: found[shard] + missing, wait: left, ..bounds };
-                (self.shards[shard].id, router.request(bounds, self.parts(unread)))
+                (self.shards[shard].id, request(&router, bounds, self.parts(unread)))
             });
-            let results = router.fetch_until_first(requests.collect()).await;
+
+            // The first shard to respond ends the round, since the others' parts of the missing bytes have
+            // changed.
+            let results = fetch_until_first(&router, requests.collect()).await;
             wait = wait_after(wait, bounds, &results);
             self.record(&unread, results, false, reads);
             if began.plus(wait) <= router.backend().now() {
@@ -293,11 +313,12 @@ impl<B: IoBackend> WatchedFetches<B> {
         self.shards.iter().map(|shard| shard.bytes).sum()
     }
 
+    /// Returns false if the time is over or the node is shutting down.
     async fn wait_for_change(&self, limit: Duration) -> bool {
         let Changes { partitions, is_closing, wake } = &*self.changes;
         let has_changed = !partitions.borrow().is_empty();
         !is_closing.get()
-            && (has_changed || timeout(self.router.backend(), limit, wake.notified()).await.is_ok())
+            && (has_changed || timeout(self.core.router.backend(), limit, wake.notified()).await.is_ok())
     }
 
     /// Takes the reported changes and the ready partitions, and returns those to read, in order.
@@ -312,6 +333,7 @@ impl<B: IoBackend> WatchedFetches<B> {
             one.end = None;
             one.mark_ready(&mut self.ready);
         }
+
         let mut unread = SmallVec::new();
         for raft_group in self.ready.drain(..) {
             let one = self.partitions.get_mut(&raft_group).expect("no partition leaves the table");
@@ -319,11 +341,14 @@ impl<B: IoBackend> WatchedFetches<B> {
             let Some(key) = one.key.filter(|_| reads_all || !one.is_at_end()) else { continue };
             let shard = &mut self.shards[one.shard];
             match one.result {
+                // The new result will replace one of this request, which must not count against its limit.
                 (request, at) if request == self.requests => shard.bytes -= bytes_of(&reads[at].result),
                 _ => shard.is_lagging |= one.part.offset < one.last_stable,
             }
             unread.push((one.shard, rank(key), raft_group));
         }
+
+        // By shard, so that each gets one request.
         unread.sort_unstable();
         unread
     }
@@ -353,12 +378,14 @@ impl<B: IoBackend> WatchedFetches<B> {
                 was_refused,
                 isolation,
             };
-            let response = self.router.call(shard.id, request);
+            let response = self.core.router.call(shard.id, request);
             async move { response.await.unwrap_or_else(|error| vec![Err(error); count]) }
         };
+
+        // The first shard is called from this task: most reads involve only one, and need no other task.
         let mut by_shard = unread.chunk_by(|one, next| one.0 == next.0);
         let Some(first) = by_shard.next() else { return Vec::new() };
-        let others = Vec::from_iter(by_shard.map(|unread| self.router.backend().spawn(call(unread))));
+        let others = Vec::from_iter(by_shard.map(|unread| self.core.router.backend().spawn(call(unread))));
         let mut results = call(first).await;
         for other in others {
             results.extend(other.await);
@@ -366,6 +393,8 @@ impl<B: IoBackend> WatchedFetches<B> {
         results
     }
 
+    /// Adds results to `reads`, in place of earlier ones for the same partitions. `is_watched` means that
+    /// their shards will report the next change; otherwise the next request must read them again.
     fn record(
         &mut self,
         unread: &[Unread],
@@ -373,6 +402,8 @@ impl<B: IoBackend> WatchedFetches<B> {
         is_watched: bool,
         reads: &mut Reads,
     ) {
+        let results = results.into_iter();
+        debug_assert_eq!(results.size_hint().0, unread.len(), "each partition has one result");
         for ((shard, _, raft_group), result) in unread.iter().zip(results) {
             let one = self.partitions.get_mut(raft_group).expect("no partition leaves the table");
             one.end = result.as_ref().ok().filter(|_| is_watched).map(|part| part.high_watermark);
@@ -396,14 +427,16 @@ impl<B: IoBackend> WatchedFetches<B> {
 
 impl<B: IoBackend> Drop for WatchedFetches<B> {
     fn drop(&mut self) {
-        self.router.watched_fetches.borrow_mut().remove(&self.id.number);
-        self.shards.iter().for_each(|shard| drop(self.router.call(shard.id, CompleteFetch(self.id))));
+        self.core.router.remove_change_listener(self.id);
+        self.shards.iter().for_each(|shard| drop(self.core.router.call(shard.id, CompleteFetch(self.id))));
     }
 }
 
 /// The size limits of a shard without a backlog, and of one with a backlog. They do not depend on which
 /// shards have new records, because data that was read ahead for one limit is read again for a smaller one.
 fn shares(bytes_max: usize, shards: usize, lagging: usize) -> [usize; 2] {
+    debug_assert!(lagging <= shards, "only a shard with partitions can lag");
+    // At least half of the response goes to the shards with a backlog.
     let other = bytes_max / shards.max(1) / if lagging > 0 { 2 } else { 1 };
     [other, (bytes_max - other * (shards - lagging)) / lagging.max(1)]
 }
