@@ -4,7 +4,6 @@
 use flumen_engine::metadata::MetadataView;
 use flumen_model::{Code, Error, Result};
 use serde::{Deserialize, Serialize};
-use std::ops::Not;
 
 const REQUEST_BYTES_MAX: usize = 256 << 10;
 
@@ -59,7 +58,7 @@ pub enum Operation {
         topics: Vec<String>,
         accept_loss: bool,
     },
-    /// `promote --dry-run`. An earlier release must not take it for a promotion.
+    /// `promote --dry-run`.
     CheckPromotion {
         name: String,
         topics: Vec<String>,
@@ -82,18 +81,11 @@ pub struct NewMirror {
     pub groups: Vec<String>,
     pub acls: bool,
     pub dry_run: bool,
-    // An earlier release rejects these, so they are sent only if they are used.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub excluded_topics: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub excluded_groups: Vec<String>,
-    #[serde(skip_serializing_if = "Not::not")]
     pub drop_deleted_groups: bool,
-    #[serde(skip_serializing_if = "Not::not")]
     pub follow_acls: bool,
-    #[serde(skip_serializing_if = "Not::not")]
     pub follow_users: bool,
-    #[serde(skip_serializing_if = "Not::not")]
     pub accept_one_replica: bool,
 }
 
@@ -112,8 +104,6 @@ pub struct MirrorEdit {
     pub drop_deleted_groups: Option<bool>,
     pub follow_acls: Option<bool>,
     pub follow_users: Option<bool>,
-    // Release 0.1.3 rejects it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub accept_one_replica: Option<bool>,
 }
 
@@ -140,7 +130,7 @@ pub struct Verification {
     pub skipped: u64,
     /// What it could not compare, and why.
     pub not_compared: Vec<String>,
-    /// False from a controller before release 0.1.4, which compares less and does not say so.
+    /// Always true. Without it, the command line of 0.1.4 warns of an old controller.
     pub lists_not_compared: bool,
     /// The partitions of the whole comparison.
     pub partitions: u64,

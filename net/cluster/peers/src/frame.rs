@@ -38,7 +38,7 @@ pub struct Heartbeat {
     pub token: u64,
     /// The last token that the sender has received from the recipient; 0 if none.
     pub echo: u64,
-    /// Journal positions, by which a node recognizes an old copy of its data. Earlier releases send none.
+    /// Journal positions, by which a node recognizes an old copy of its data.
     pub positions: Bytes,
 }
 

@@ -1,5 +1,5 @@
 //! The empty files that mark a data directory as one that needs security. Unlike the metadata, they are
-//! readable before a node opens any port, and without a quorum. Earlier releases ignore them.
+//! readable before a node opens any port, and without a quorum.
 
 use crate::directory::failed;
 use flumen_io::{Access, IoBackend};

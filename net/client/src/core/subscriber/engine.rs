@@ -165,7 +165,6 @@ impl SubscriberEngine {
     fn note_gap(&mut self, id: PartId, from: Option<Offset>, to: Offset) {
         if let Some(from) = from.filter(|from| *from < to) {
             let part = &self.parts[id];
-            // The log target that release 0.1.0 had for this event.
             tracing::warn!(topic = &*part.topic, partition = %part.number, %from, %to,
                 "records were deleted before they were read");
             self.gaps.entry(id).or_insert(from..to).end = to;

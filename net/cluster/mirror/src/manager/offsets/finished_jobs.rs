@@ -9,7 +9,7 @@ use flumen_engine::metadata::{Partition, Topic};
 use flumen_engine::share_partitions::FinishedPage;
 use flumen_io::IoBackend;
 use flumen_kafka::source::{DescribeConfigs, MIRROR_FINISHED, ResourceKind};
-use flumen_model::{Code, Offset, RaftGroupId, Result};
+use flumen_model::{Offset, RaftGroupId, Result};
 use flumen_rpc::mirror::StoreFinishedJobs;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ struct Progress {
 pub(super) struct FinishedJobSync(RefCell<BTreeMap<RaftGroupId, Progress>>);
 
 impl FinishedJobSync {
-    /// The result lacks the partitions for which either side runs release 0.1.2.
+    /// The result lacks the partitions whose source cannot report its finished jobs.
     pub(super) async fn run<B: IoBackend>(
         &self,
         round: &Round<'_, B>,
@@ -182,8 +182,5 @@ pub(super) async fn only_here<B: IoBackend>(
     if queue.active_link().is_none_or(|link| link.end_of(partition.number) == Offset(0)) {
         return Ok(0);
     }
-    match store(round, partition.raft_group, FinishedPage::default()).await {
-        Err(error) if error.code == Code::Unsupported => Ok(0),
-        stored => stored.map(|(_, only_here)| only_here),
-    }
+    store(round, partition.raft_group, FinishedPage::default()).await.map(|(_, only_here)| only_here)
 }

@@ -135,7 +135,7 @@ fn report_jobs(name: &str, skipped: u64, jobs: u64, outcome: &mut GroupOutcome) 
     if jobs > 0 && outcome.status.state != GroupState::Local {
         outcome.note(format!(
             "its workers get the {jobs} jobs from the first unfinished one on, even those among them \
-             that are finished, unless both clusters run 0.1.3"
+             that are finished, unless the source runs Flumen 0.1.3 or later"
         ));
     }
 }
