@@ -273,8 +273,7 @@ fn coordinator_code(Header { api, version, .. }: Header, error: &Error) -> i16 {
         | (Code::ProducerFenced, Api::AddPartitionsToTxn | Api::AddOffsetsToTxn | Api::EndTxn, 2..) => {
             codes::PRODUCER_FENCED
         }
-        // Some node does not support transactions yet. As with release 0.1.0, every client then fails at
-        // once.
+        // A node of 0.1.4 can refuse to enable transactions. With this code, every client fails at once.
         (Code::Unsupported, ..) => codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
         // Unlike an idempotent producer, a transactional one must find its coordinator again.
         (_, Api::InitProducerId, _) => kafka_code(Api::EndTxn, error),
