@@ -5,8 +5,7 @@ use super::Controller;
 use crate::metadata::{AlterTopic, Command, CreateTopic, Outcome, Topic, topic_exists};
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{
-    Change, DEAD_LETTER_PREFIX, QUEUE_ORDER, QUEUE_SCHEDULE_ENABLE, TopicName, TopicSettings,
-    check_not_reserved,
+    Change, DEAD_LETTER_PREFIX, QUEUE_ORDER, TopicName, TopicSettings, check_not_reserved,
 };
 use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use std::sync::Arc;

@@ -31,7 +31,6 @@ use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_rpc::NewProducer;
 use flumen_wire::node::{ActivityRequest, ChangeSettingsRequest, CompactRequest, DescribeCompactionRequest};
 use flumen_wire::*;
-use flumen_wire::{AnyRequest, FrameKind, Request, encode_reply};
 use partition_health::{describe_gaps, describe_health, preview_retention};
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -8,7 +8,7 @@ use crate::forward::ShardAddress;
 use crate::handlers::reply;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::activity::Traffic;
-use flumen_engine::shares::{AcknowledgeType as EngineVerdict, Acquired, Holder, Member};
+use flumen_engine::shares::{AcknowledgeType as EngineAcknowledgeType, Acquired, Holder, Member};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::security::Operation;
@@ -133,10 +133,10 @@ impl<B: IoBackend> Connection<B> {
         // A worker that lost its right while it waited must not use up a delivery attempt.
         let revoked =
             (!acquired.is_empty()).then(|| self.context.authorize_worker(&[raft_group]).err()).flatten();
-        let refusal = revoked.map(|error| (error, EngineVerdict::Return)).or_else(|| {
+        let refusal = revoked.map(|error| (error, EngineAcknowledgeType::Return)).or_else(|| {
             // Several batches are returned only if they all fit a frame, so this is a single batch that no
             // native worker can receive. Release it, so that it does not block the head of the queue.
-            size_error.map(|error| (error, EngineVerdict::Release(None)))
+            size_error.map(|error| (error, EngineAcknowledgeType::Release(None)))
         });
         if let Some((error, verdict)) = refusal {
             let unseen = acquired.iter().map(|acquired| (acquired.first, acquired.end, verdict)).collect();
@@ -227,7 +227,7 @@ pub(crate) async fn acknowledge<B: IoBackend>(
     let acknowledgements = request.settlements.into_iter();
     let acknowledgements = acknowledgements
         .map(|acknowledgement| {
-            (acknowledgement.first, acknowledgement.end, engine_verdict(acknowledgement.verdict))
+            (acknowledgement.first, acknowledgement.end, engine_type(acknowledgement.verdict))
         })
         .collect();
     let acknowledge =
@@ -255,7 +255,7 @@ pub(crate) async fn confirm_start<B: IoBackend>(
     ConfirmStartRequest { raft_group, worker, offset, is_alone }: ConfirmStartRequest,
 ) -> Result<Vec<Bytes>> {
     let member = Member(worker);
-    let acknowledgements = vec![(offset, Offset(offset.0.saturating_add(1)), EngineVerdict::Renew)];
+    let acknowledgements = vec![(offset, Offset(offset.0.saturating_add(1)), EngineAcknowledgeType::Renew)];
     context.call_leader(raft_group, Acknowledge { raft_group, member, acknowledgements }).await?;
     match context.call_leader(raft_group, MarkStarted { raft_group, member, offset, is_alone }).await {
         // A leader before release 0.1.4 rejects it as invalid, and counts every delivery.
@@ -335,13 +335,13 @@ fn check_count(raft_groups: usize) -> Result<()> {
     Err(Error::new(Code::InvalidRequest, message))
 }
 
-fn engine_verdict(verdict: AcknowledgeType) -> EngineVerdict {
+fn engine_type(verdict: AcknowledgeType) -> EngineAcknowledgeType {
     match verdict {
-        AcknowledgeType::Accept => EngineVerdict::Accept,
-        AcknowledgeType::Release(after) => EngineVerdict::Release(after),
-        AcknowledgeType::Reject => EngineVerdict::Reject,
-        AcknowledgeType::Renew => EngineVerdict::Renew,
-        AcknowledgeType::Return => EngineVerdict::Return,
+        AcknowledgeType::Accept => EngineAcknowledgeType::Accept,
+        AcknowledgeType::Release(after) => EngineAcknowledgeType::Release(after),
+        AcknowledgeType::Reject => EngineAcknowledgeType::Reject,
+        AcknowledgeType::Renew => EngineAcknowledgeType::Renew,
+        AcknowledgeType::Return => EngineAcknowledgeType::Return,
     }
 }
 

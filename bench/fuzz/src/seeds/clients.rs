@@ -176,7 +176,8 @@ impl Messages {
     }
 
     fn of_committed_offsets(&mut self) {
-        let position = Position { group: GROUP, offset: Offset(11), leader_epoch: 7, metadata: "m".into() };
+        let position =
+            OffsetCommit { group: GROUP, offset: Offset(11), leader_epoch: 7, metadata: "m".into() };
         let committed = CommittedOffset {
             group: GROUP,
             offset: Offset(11),
@@ -206,7 +207,7 @@ impl Messages {
             server_version: "0.1.0".into(),
         };
         self.pair(HelloRequest::new("seed", None), reply);
-        let group = GroupDescription {
+        let group = PartitionDescription {
             group: GROUP,
             error: Some(Code::WrongShard),
             log_start: Offset(1),
@@ -214,7 +215,7 @@ impl Messages {
             log_end: Offset(3),
             bytes: 4,
             leader_epoch: 7,
-            state: GroupState::Full,
+            state: PartitionState::Full,
             damaged_from: None,
         };
         self.pair(DescribeRequest { groups: vec![GROUP] }, DescribeReply { groups: vec![group] });

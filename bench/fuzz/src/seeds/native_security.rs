@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use flumen_model::security::*;
 use flumen_wire::fuzz_targets::selector;
 use flumen_wire::node::*;
-use flumen_wire::{Empty, FRAME_HEADER_BYTES};
+use flumen_wire::{Empty, FRAME_HEADER_BYTES, Request, encode_reply};
 
 pub(super) fn seeds() -> Vec<Seed> {
     let acls = vec![Acl::allow("U:a", Operation::Read, ResourceType::Topic, "t")];

@@ -99,7 +99,7 @@ impl Fetcher {
             sim.oracle.subscriptions.requested(MANUAL_COMMITS, place.key, to);
             to
         };
-        let position = Position {
+        let position = OffsetCommit {
             group: place.raft_group,
             offset: Offset(to),
             leader_epoch: 0,

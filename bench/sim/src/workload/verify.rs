@@ -140,7 +140,7 @@ async fn read_whole(
         return Err(Unverified::new(format!("failed to describe {}: {code:?}", place.key)));
     }
     let health = match described.state {
-        GroupState::Damaged => Health::Corrupt(format!("from {:?} on", described.damaged_from)),
+        PartitionState::Damaged => Health::Corrupt(format!("from {:?} on", described.damaged_from)),
         _ => Health::Intact,
     };
     let log_start = described.log_start.0;

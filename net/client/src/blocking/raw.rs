@@ -11,7 +11,7 @@ use crate::servers::Servers;
 use crate::settings::Settings;
 use bytes::{Buf, BytesMut};
 use flumen_model::{Code, Error, RaftGroupId, Result, ShardId};
-use flumen_wire::{Acks, HelloReply, HelloRequest, Request, decode_reply, node};
+use flumen_wire::{Acks, HelloReply, HelloRequest, Request, decode_reply};
 use std::collections::VecDeque;
 use std::io::{ErrorKind, IoSlice, Write};
 use std::net::{TcpStream, ToSocketAddrs};

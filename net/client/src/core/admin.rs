@@ -88,7 +88,7 @@ pub(crate) fn fetch_offsets(name: &str) -> AdminCall<FetchOffsetsRequest> {
     idempotent(FetchOffsetsRequest { subscription: name.to_string() }, FIRST)
 }
 
-pub(crate) fn commit_offsets(name: &str, positions: Vec<Position>) -> AdminCall<CommitOffsetsRequest> {
+pub(crate) fn commit_offsets(name: &str, positions: Vec<OffsetCommit>) -> AdminCall<CommitOffsetsRequest> {
     idempotent(CommitOffsetsRequest { subscription: name.to_string(), positions }, FIRST)
 }
 
@@ -173,7 +173,7 @@ pub struct TopicDescription {
     /// The topic-level settings, by their Kafka names.
     pub settings: Vec<(String, String)>,
     /// The partitions in order, each with its shard and state.
-    pub partitions: Vec<(ShardId, GroupDescription)>,
+    pub partitions: Vec<(ShardId, PartitionDescription)>,
 }
 
 /// The committed offsets of a named subscription.
@@ -225,9 +225,9 @@ pub(crate) fn raft_groups_by_shard(topic: &TopicMetadata) -> BTreeMap<ShardId, V
 /// Assembles a topic's description from the shards' responses.
 pub(crate) fn described(
     topic: TopicMetadata,
-    raft_groups: Vec<GroupDescription>,
+    raft_groups: Vec<PartitionDescription>,
 ) -> Result<TopicDescription> {
-    let by_raft_group: BTreeMap<RaftGroupId, GroupDescription> =
+    let by_raft_group: BTreeMap<RaftGroupId, PartitionDescription> =
         raft_groups.into_iter().map(|description| (description.group, description)).collect();
     let one = |(number, partition): (usize, &PartitionMetadata)| {
         let description = by_raft_group.get(&partition.group).cloned();
@@ -243,8 +243,13 @@ pub(crate) fn described(
 }
 
 /// The offset to commit for a manual reset.
-pub(crate) fn reset_position(partition: &PartitionMetadata, offset: Offset) -> Position {
-    Position { group: partition.group, offset, leader_epoch: partition.leader_epoch, metadata: String::new() }
+pub(crate) fn reset_position(partition: &PartitionMetadata, offset: Offset) -> OffsetCommit {
+    OffsetCommit {
+        group: partition.group,
+        offset,
+        leader_epoch: partition.leader_epoch,
+        metadata: String::new(),
+    }
 }
 
 /// Resolves a subscription's committed offsets to topic names and partition numbers.

@@ -109,8 +109,8 @@ fn request(mechanism: Mechanism, token: Vec<u8>) -> AuthenticateRequest {
 mod tests {
     use super::*;
     use bytes::BytesMut;
-    use flumen_wire::FRAME_HEADER_BYTES;
-    use flumen_wire::node::{AuthenticateReply, encode_reply};
+    use flumen_wire::node::AuthenticateReply;
+    use flumen_wire::{FRAME_HEADER_BYTES, encode_reply};
 
     fn at(seconds: u64) -> Moment {
         Moment(Duration::from_secs(seconds))

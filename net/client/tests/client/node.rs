@@ -43,7 +43,7 @@ pub(crate) struct Node {
     pub(crate) features: u64,
     pub(crate) topics: BTreeMap<String, (TopicId, Vec<RaftGroupId>)>,
     pub(crate) groups: BTreeMap<RaftGroupId, Group>,
-    pub(crate) positions: BTreeMap<String, BTreeMap<RaftGroupId, Position>>,
+    pub(crate) positions: BTreeMap<String, BTreeMap<RaftGroupId, OffsetCommit>>,
     pub(crate) fault: Fault,
     pub(crate) metadata_requests: usize,
     /// Another node that the routes name as the leader of all partitions.
@@ -349,9 +349,9 @@ impl Node {
         MetadataReply { metadata_version: 1, topics }
     }
 
-    fn describe(&self, id: RaftGroupId) -> GroupDescription {
+    fn describe(&self, id: RaftGroupId) -> PartitionDescription {
         let group = &self.groups[&id];
-        GroupDescription {
+        PartitionDescription {
             group: id,
             error: None,
             log_start: group.log_start,
@@ -359,7 +359,7 @@ impl Node {
             log_end: group.next,
             bytes: group.batches.iter().map(Bytes::len).sum::<usize>() as u64,
             leader_epoch: 3,
-            state: GroupState::Healthy,
+            state: PartitionState::Healthy,
             damaged_from: None,
         }
     }

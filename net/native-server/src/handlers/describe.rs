@@ -10,7 +10,7 @@ use flumen_model::node::topic::{CLEANUP_POLICY, QUEUE_ORDER, QUEUE_SCHEDULE_ENAB
 use flumen_model::node::transactions::Isolation;
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
-use flumen_rpc::{DescribePartitions, OffsetsByTime, PartitionDescription, single_result};
+use flumen_rpc::{DescribePartitions, OffsetsByTime, single_result};
 use flumen_wire::*;
 use std::collections::BTreeMap;
 
@@ -118,8 +118,8 @@ pub(super) async fn list_offsets<B: IoBackend>(
     Ok(ListOffsetsReply { offset, timestamp: Some(timestamp).filter(|timestamp| timestamp.0 >= 0) })
 }
 
-fn description(raft_group: RaftGroupId, found: &PartitionDescription) -> GroupDescription {
-    GroupDescription {
+fn description(raft_group: RaftGroupId, found: &flumen_rpc::PartitionDescription) -> PartitionDescription {
+    PartitionDescription {
         group: raft_group,
         error: None,
         log_start: found.log_start,
@@ -136,9 +136,9 @@ fn description(raft_group: RaftGroupId, found: &PartitionDescription) -> GroupDe
     }
 }
 
-fn undescribed(raft_group: RaftGroupId, code: Code) -> GroupDescription {
+fn undescribed(raft_group: RaftGroupId, code: Code) -> PartitionDescription {
     let zero = Offset(0);
-    GroupDescription {
+    PartitionDescription {
         group: raft_group,
         error: Some(code),
         log_start: zero,

@@ -70,7 +70,7 @@ pub(crate) fn commit_of<B: IoBackend>(
     request: CommitAsMemberRequest,
 ) -> Result<CommitOffsets> {
     let view = context.shard.view();
-    let entry = |position: Position| {
+    let entry = |position: OffsetCommit| {
         let home = view.partition_ref(position.group).ok_or_else(|| {
             let message = format!(
                 "unknown partition (Raft group {}); its topic may have been deleted, so refresh metadata",
@@ -124,7 +124,7 @@ pub(crate) async fn fetch_offsets<B: IoBackend>(
     let position = |CommittedOffset { topic, partition, committed: position }| {
         let topic =
             view.topic_by_id(topic).filter(|topic| context.may_describe(topic.name.as_str(), false))?;
-        Some(CommittedOffset {
+        Some(flumen_wire::CommittedOffset {
             group: topic.partition(partition)?.raft_group,
             offset: position.offset,
             leader_epoch: u32::try_from(position.leader_epoch).unwrap_or(0),

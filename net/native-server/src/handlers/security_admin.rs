@@ -10,8 +10,8 @@ use flumen_engine::security::{SecurityChange, SecurityTables, User};
 use flumen_io::IoBackend;
 use flumen_model::Result;
 use flumen_model::security::{Acl, SecurityMode};
-use flumen_wire::Empty;
 use flumen_wire::node::*;
+use flumen_wire::{AnyRequest, Empty};
 
 /// Handles an authorized request of a kind from ListUsers to SecurityStatus.
 pub(crate) async fn handle_security_admin<B: IoBackend>(

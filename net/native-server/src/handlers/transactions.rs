@@ -11,8 +11,8 @@ use flumen_model::node::transactions::{Decision, ProducerEpoch};
 use flumen_model::security::Operation;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_rpc::transactions::*;
-use flumen_wire::Empty;
 use flumen_wire::node::*;
+use flumen_wire::{AnyRequest, Empty};
 
 pub(crate) async fn handle_transaction<B: IoBackend>(
     context: &RequestContext<B>,

@@ -137,10 +137,10 @@ impl WorkerEngine {
         now: Moment,
     ) -> CallId {
         let request = ConfirmStartRequest { raft_group, worker: self.worker, offset, is_alone };
-        self.call_leader(request, raft_group, now)
+        self.request_from_leader(request, raft_group, now)
     }
 
-    fn call_leader(
+    fn request_from_leader(
         &mut self,
         request: impl Request + Send + 'static,
         raft_group: RaftGroupId,
@@ -167,7 +167,7 @@ impl WorkerEngine {
         let confirmation = match next.confirmation {
             Confirmation::Needed => {
                 let request = DescribeDeliveryRequest { raft_group, offset };
-                let call = self.call_leader(request, raft_group, now);
+                let call = self.request_from_leader(request, raft_group, now);
                 Confirmation::Describing { call, until }
             }
             Confirmation::Described if self.isolation.admit(next) => {

@@ -24,14 +24,14 @@ fn a_full_disk_rejects_records_while_reads_deletes_and_offset_commits_continue()
         assert_eq!(connection.produce(raft_group, &["more"]).await.unwrap_err().code, Code::DiskFull);
         assert_eq!(connection.read_all(raft_group, 0).await.unwrap().len(), 20);
         let position =
-            Position { group: raft_group, offset: Offset(5), leader_epoch: 0, metadata: String::new() };
+            OffsetCommit { group: raft_group, offset: Offset(5), leader_epoch: 0, metadata: String::new() };
         let commit = CommitOffsetsRequest { subscription: "s".into(), positions: vec![position] };
         connection.call(&commit).await.unwrap();
         connection.call(&TrimRequest { group: raft_group, before_offset: Offset(3) }).await.unwrap();
         connection.call(&DeleteTopicRequest { name: "other".into() }).await.unwrap();
         let state =
             connection.call(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups[0].clone();
-        assert_eq!((state.state, state.log_start), (GroupState::Full, Offset(3)));
+        assert_eq!((state.state, state.log_start), (PartitionState::Full, Offset(3)));
     });
     world.set_space_limit(None);
     run_one(&world, 3, |backend| async move {

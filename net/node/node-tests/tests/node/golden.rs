@@ -109,7 +109,7 @@ async fn go_on(backend: MemHost, native: SocketAddr) {
     }
     let raft_group = reader.control.create("after", 1).await[0];
     let position =
-        Position { group: raft_group, offset: Offset(0), leader_epoch: 0, metadata: "after".into() };
+        OffsetCommit { group: raft_group, offset: Offset(0), leader_epoch: 0, metadata: "after".into() };
     let commit = CommitOffsetsRequest { subscription: "after".into(), positions: vec![position] };
     reader.control.call(&commit).await.unwrap();
 }
@@ -119,7 +119,7 @@ async fn write_on(owner: &NativeClient<MemHost>, raft_group: RaftGroupId) {
     let state = owner.call(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups.remove(0);
     let written = owner.produce(raft_group, &["one more", "and another"]).await;
     match state.state {
-        GroupState::Healthy => assert_eq!(written, Ok(state.high_watermark)),
+        PartitionState::Healthy => assert_eq!(written, Ok(state.high_watermark)),
         _ => assert_eq!(written.unwrap_err().code, Code::Corrupt),
     }
 }

@@ -76,7 +76,7 @@ fn corrupt_acked_data_makes_its_partition_read_only_until_the_loss_is_accepted()
             let state = connection.call(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups
                 [0]
             .clone();
-            assert_eq!((state.state, state.damaged_from), (GroupState::Damaged, Some(Offset(20))));
+            assert_eq!((state.state, state.damaged_from), (PartitionState::Damaged, Some(Offset(20))));
         });
     }
 

@@ -207,8 +207,12 @@ fn any_node_serves_topic_offset_commit_and_producer_requests() {
             assert_eq!(call_with_retry(&nodes, &other, &trim).await.unwrap().log_start, Offset(2));
 
             let (one, other) = (nodes.connect(of(0), 0).await, nodes.connect(of(1), 0).await);
-            let position =
-                Position { group: raft_group, offset: Offset(2), leader_epoch: 1, metadata: "mine".into() };
+            let position = OffsetCommit {
+                group: raft_group,
+                offset: Offset(2),
+                leader_epoch: 1,
+                metadata: "mine".into(),
+            };
             let commit = CommitOffsetsRequest { subscription: topic.clone(), positions: vec![position] };
             call_with_retry(&nodes, &one, &commit).await.unwrap();
             let ask = FetchOffsetsRequest { subscription: topic.clone() };

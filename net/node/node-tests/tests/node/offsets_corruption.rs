@@ -9,7 +9,7 @@ const SUBSCRIPTION: &str = "who-keeps-its-place";
 
 fn commit(raft_group: RaftGroupId, offset: u64) -> CommitOffsetsRequest {
     let position =
-        Position { group: raft_group, offset: Offset(offset), leader_epoch: 0, metadata: String::new() };
+        OffsetCommit { group: raft_group, offset: Offset(offset), leader_epoch: 0, metadata: String::new() };
     CommitOffsetsRequest { subscription: SUBSCRIPTION.into(), positions: vec![position] }
 }
 

@@ -193,7 +193,7 @@ fn a_corrupt_segment_makes_its_partition_read_only_until_the_loss_is_accepted() 
         assert!(connection.produce(other, &["more"]).await.is_ok());
         let state =
             connection.call(&DescribeRequest { groups: vec![orders] }).await.unwrap().groups[0].clone();
-        assert_eq!((state.state, state.damaged_from), (GroupState::Damaged, Some(Offset(hit.start))));
+        assert_eq!((state.state, state.damaged_from), (PartitionState::Damaged, Some(Offset(hit.start))));
     });
     // Twice: it is remembered, without a reader that meets it again.
     for seed in [3, 4] {
@@ -202,7 +202,7 @@ fn a_corrupt_segment_makes_its_partition_read_only_until_the_loss_is_accepted() 
             assert_eq!(connection.produce(orders, &["more"]).await.unwrap_err().code, Code::Corrupt);
             let state =
                 connection.call(&DescribeRequest { groups: vec![orders] }).await.unwrap().groups[0].clone();
-            assert_eq!((state.state, state.damaged_from), (GroupState::Damaged, Some(from)));
+            assert_eq!((state.state, state.damaged_from), (PartitionState::Damaged, Some(from)));
             let (served, at) = read_up(&connection, orders).await;
             assert_eq!((served.len() as u64, at), (from.0, Some((from.0, Code::Corrupt))));
             assert!(connection.produce(other, &["more"]).await.is_ok());

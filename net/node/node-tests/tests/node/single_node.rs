@@ -207,7 +207,7 @@ fn offsets_are_committed_through_any_core_and_survive_a_restart() {
                 let before = control.call(&fetch).await.map(|reply| reply.positions[0].offset.0);
                 assert_eq!(before.unwrap_or(0), round - 1);
                 let other = NativeClient::connect(&backend, 1).await;
-                let position = Position {
+                let position = OffsetCommit {
                     group: raft_group,
                     offset: Offset(round),
                     leader_epoch: 0,

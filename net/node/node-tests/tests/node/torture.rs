@@ -233,7 +233,7 @@ impl Client {
         let described =
             connection.call(&DescribeRequest { groups: vec![RaftGroupId(group)] }).await.unwrap().groups[0]
                 .clone();
-        assert_eq!((described.error, described.state), (None, GroupState::Healthy), "group {group}");
+        assert_eq!((described.error, described.state), (None, PartitionState::Healthy), "group {group}");
         let (start, end) = (described.log_start.0, described.high_watermark.0);
         {
             let model = &mut *self.model.lock().unwrap();
@@ -560,7 +560,12 @@ impl Client {
                 part.position_asked += 1 + self.rng.below(9);
                 let raft_group = RaftGroupId(group);
                 let offset = Offset(part.position_asked);
-                positions.push(Position { group: raft_group, offset, leader_epoch: 0, metadata: "m".into() });
+                positions.push(OffsetCommit {
+                    group: raft_group,
+                    offset,
+                    leader_epoch: 0,
+                    metadata: "m".into(),
+                });
             }
         }
         let request = CommitOffsetsRequest { subscription: "s".into(), positions: positions.clone() };

@@ -160,7 +160,7 @@ fn mutated_frame(rng: &mut Rng, raft_group: RaftGroupId) -> Bytes {
             correlation,
             &CommitOffsetsRequest {
                 subscription: format!("s{}", rng.below(40)),
-                positions: vec![Position {
+                positions: vec![OffsetCommit {
                     group: raft_group,
                     offset,
                     leader_epoch: 0,

@@ -275,7 +275,7 @@ impl SubscriberEngine {
             };
             changed.push((part_id, offset));
             let leader_epoch = part.leader_epoch;
-            positions.push(Position { group: raft_group, offset, leader_epoch, metadata: String::new() });
+            positions.push(OffsetCommit { group: raft_group, offset, leader_epoch, metadata: String::new() });
         }
         if changed.is_empty() {
             return self.commits.end(id, Ok(()));

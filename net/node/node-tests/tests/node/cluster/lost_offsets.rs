@@ -62,7 +62,7 @@ impl Nodes {
     /// Commits the old log end as the queue's owner, which deletes the records below it.
     async fn commit_old_offset(&self) {
         let raft_group = self.partition_of("jobs").await.group;
-        let positions = vec![Position {
+        let positions = vec![OffsetCommit {
             group: raft_group,
             offset: Offset(OLD),
             leader_epoch: 0,
@@ -151,7 +151,7 @@ impl Nodes {
             let accepted = taken.lent.iter().map(|run| Acknowledgement {
                 first: run.first,
                 end: run.end,
-                verdict: Verdict::Accept,
+                verdict: AcknowledgeType::Accept,
             });
             leader
                 .call(&AcknowledgeRequest { group: raft_group, worker: 1, settlements: accepted.collect() })

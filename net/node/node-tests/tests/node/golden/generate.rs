@@ -95,7 +95,7 @@ impl Writer {
     }
 
     async fn commit(&self, subscription: &str, positions: &[(RaftGroupId, u64, &str)]) {
-        let position = |(raft_group, offset, metadata): &(RaftGroupId, u64, &str)| Position {
+        let position = |(raft_group, offset, metadata): &(RaftGroupId, u64, &str)| OffsetCommit {
             group: *raft_group,
             offset: Offset(*offset),
             leader_epoch: 1,

@@ -66,7 +66,7 @@ fn metadata_describes_a_repeated_topic_once() {
 fn a_pipeline_of_requests_for_committed_offsets_builds_few_replies_at_once() {
     attack_with(with_long_pipelines(), 41, |backend, _| async move {
         let client = NativeClient::connect(&backend, 0).await;
-        let position = |raft_group| Position {
+        let position = |raft_group| OffsetCommit {
             group: raft_group,
             offset: Offset(0),
             leader_epoch: 0,

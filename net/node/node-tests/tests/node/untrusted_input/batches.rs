@@ -126,8 +126,12 @@ fn unknown_and_internal_raft_groups_are_rejected() {
             }
             let described = connection.call(&DescribeRequest { groups: vec![raft_group] }).await.unwrap();
             assert_eq!(described.groups[0].error, Some(Code::UnknownTopic));
-            let position =
-                Position { group: raft_group, offset: Offset(1), leader_epoch: 0, metadata: String::new() };
+            let position = OffsetCommit {
+                group: raft_group,
+                offset: Offset(1),
+                leader_epoch: 0,
+                metadata: String::new(),
+            };
             let commit = CommitOffsetsRequest { subscription: "s".into(), positions: vec![position] };
             assert_eq!(connection.call(&commit).await.unwrap_err().code, Code::UnknownTopic);
         }

@@ -32,7 +32,7 @@ async fn letters(backend: &MemHost) -> Vec<(i64, usize)> {
 
 async fn reject_next(worker: &Worker, count: u32) {
     let lent = worker.acquire(count, 1000).await.lent.remove(0);
-    worker.acknowledge(lent.first.0, lent.end.0, Verdict::Reject).await.unwrap();
+    worker.acknowledge(lent.first.0, lent.end.0, AcknowledgeType::Reject).await.unwrap();
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_refused_dead_letter_stays_in_the_queue_and_blocks_neither_jobs_nor_other_de
         let worker = Worker::new(&backend, queue, 1).await;
         reject_next(&worker, 2).await;
         while let Some(lent) = worker.acquire(5000, 1000).await.lent.pop() {
-            worker.acknowledge(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
+            worker.acknowledge(lent.first.0, lent.end.0, AcknowledgeType::Accept).await.unwrap();
         }
         let waiting = stats(&backend, queue.0).await;
         assert_eq!((waiting.ready, waiting.dead, waiting.first), (0, 1, Offset(0)));
@@ -169,7 +169,7 @@ fn a_disk_that_a_backlog_has_filled_drains_although_the_first_job_is_rejected() 
             let worker = Worker::new(&backend, queue, 1).await;
             reject_next(&worker, 1).await;
             while let Some(lent) = worker.acquire(100, 1000).await.lent.pop() {
-                worker.acknowledge(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
+                worker.acknowledge(lent.first.0, lent.end.0, AcknowledgeType::Accept).await.unwrap();
             }
             backend.sleep(Duration::from_secs(8)).await;
             assert_eq!(produce().await, Ok(()));

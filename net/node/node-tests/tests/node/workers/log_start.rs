@@ -20,11 +20,13 @@ fn acquired_and_released_records_can_be_deleted_without_disturbing_their_worker(
         let queue = queue(&backend, &[], 5).await;
         let worker = Worker::new(&backend, queue, 1).await;
         assert_eq!(worker.acquire(4, 0).await.lent[0].end, Offset(4));
-        worker.acknowledge(0, 1, Verdict::Release(Some(60_000))).await.unwrap();
+        worker.acknowledge(0, 1, AcknowledgeType::Release(Some(60_000))).await.unwrap();
         trim(&backend, queue, 4).await;
         let counts = stats(&backend, queue.0).await;
         assert_eq!((counts.ready, counts.lent, counts.waiting), (1, 0, 0));
-        for (offset, verdict) in [(1, Verdict::Renew), (2, Verdict::Reject), (3, Verdict::Accept)] {
+        for (offset, verdict) in
+            [(1, AcknowledgeType::Renew), (2, AcknowledgeType::Reject), (3, AcknowledgeType::Accept)]
+        {
             worker.acknowledge(offset, offset + 1, verdict).await.unwrap();
         }
         assert_eq!(
@@ -70,7 +72,7 @@ fn only_unfinished_records_count_towards_the_size_limit() {
             for _ in 0..3 {
                 for _ in 0..done {
                     let lent = worker.acquire(1, 0).await.lent.remove(0);
-                    worker.acknowledge(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
+                    worker.acknowledge(lent.first.0, lent.end.0, AcknowledgeType::Accept).await.unwrap();
                 }
                 backend.sleep(Duration::from_secs(1)).await;
                 assert_eq!(fill().await, done, "jobs of {job_bytes} bytes");
@@ -119,7 +121,7 @@ fn after_a_repair_workers_get_every_remaining_record_and_no_lost_offset() {
                     Vec::from_iter(taken.lent.iter().flat_map(|lent| lent.first.0..lent.end.0))
                 );
                 worker
-                    .acknowledge(offsets[0], offsets[offsets.len() - 1] + 1, Verdict::Accept)
+                    .acknowledge(offsets[0], offsets[offsets.len() - 1] + 1, AcknowledgeType::Accept)
                     .await
                     .unwrap();
                 done.extend(offsets);

@@ -66,7 +66,7 @@ impl Jobs {
             .collect()
     }
 
-    pub(super) async fn settle(&self, offset: u64, verdict: Verdict) {
+    pub(super) async fn settle(&self, offset: u64, verdict: AcknowledgeType) {
         self.worker.acknowledge(offset, offset + 1, verdict).await.unwrap();
     }
 
@@ -105,17 +105,20 @@ fn a_key_waits_through_a_retry_an_expired_lock_and_a_dead_letter() {
         jobs.produce("a a a - - b").await;
         assert_eq!(jobs.counts().await, [4, 2, 0]);
         assert_eq!(jobs.take(0).await, [(0, 1), (3, 1), (4, 1), (5, 1)]);
-        jobs.worker.acknowledge(3, 6, Verdict::Accept).await.unwrap();
-        jobs.settle(0, Verdict::Release(None)).await;
-        assert_eq!(jobs.worker.acknowledge(1, 2, Verdict::Accept).await.unwrap_err().code, Code::NotAcquired);
+        jobs.worker.acknowledge(3, 6, AcknowledgeType::Accept).await.unwrap();
+        jobs.settle(0, AcknowledgeType::Release(None)).await;
+        assert_eq!(
+            jobs.worker.acknowledge(1, 2, AcknowledgeType::Accept).await.unwrap_err().code,
+            Code::NotAcquired
+        );
         assert_eq!(
             [jobs.take(500).await, jobs.take(9000).await, jobs.take(9000).await],
             [vec![], vec![(0, 2)], vec![(0, 3)]]
         );
-        jobs.settle(0, Verdict::Reject).await;
+        jobs.settle(0, AcknowledgeType::Reject).await;
         assert_eq!(jobs.take(9000).await, [(1, 1)]);
         assert_eq!(left(&jobs.backend, place(&jobs.worker.connection, "dlq.jobs").await).await, [0]);
-        jobs.settle(1, Verdict::Accept).await;
+        jobs.settle(1, AcknowledgeType::Accept).await;
         assert_eq!(jobs.take(0).await, [(2, 1)]);
     });
 }
@@ -126,14 +129,14 @@ fn a_new_leader_keeps_the_order_and_takes_a_late_accept() {
     with_jobs(&world, &[ORDERED], async |jobs| {
         jobs.produce("a b c a b c").await;
         assert_eq!(jobs.take(0).await.len(), 3);
-        jobs.settle(0, Verdict::Release(Some(600_000))).await;
-        jobs.settle(1, Verdict::Return).await;
-        jobs.settle(2, Verdict::Accept).await;
+        jobs.settle(0, AcknowledgeType::Release(Some(600_000))).await;
+        jobs.settle(1, AcknowledgeType::Return).await;
+        jobs.settle(2, AcknowledgeType::Accept).await;
     });
     with_jobs(&world, &[], async |jobs| {
         jobs.sleep(1).await;
         assert_eq!(jobs.counts().await, [2, 2, 0]);
-        jobs.settle(1, Verdict::Accept).await;
+        jobs.settle(1, AcknowledgeType::Accept).await;
         assert_eq!(jobs.take(0).await, [(4, 1), (5, 1)]);
     });
 }
@@ -161,10 +164,10 @@ fn a_worker_that_reconnects_and_renews_keeps_its_job() {
         drop(before);
         jobs.sleep(2).await;
         let after = Worker::new(&jobs.backend, jobs.place, 2).await;
-        after.acknowledge(0, 1, Verdict::Renew).await.unwrap();
+        after.acknowledge(0, 1, AcknowledgeType::Renew).await.unwrap();
         jobs.sleep(20).await;
         assert_eq!(jobs.take(0).await, []);
-        after.acknowledge(0, 1, Verdict::Accept).await.unwrap();
+        after.acknowledge(0, 1, AcknowledgeType::Accept).await.unwrap();
         assert_eq!(jobs.take(0).await, [(1, 1)]);
     });
 }
@@ -177,10 +180,10 @@ fn a_stuck_key_holds_up_no_other_key_also_after_a_restart() {
             jobs.produce(&["a"; 1000].join(" ")).await;
         }
         assert_eq!(jobs.take(1000).await, [(0, 1)]);
-        jobs.settle(0, Verdict::Release(Some(600_000))).await;
+        jobs.settle(0, AcknowledgeType::Release(Some(600_000))).await;
         jobs.produce("b a").await;
         assert_eq!(jobs.take(5000).await, [(250_000, 1)]);
-        jobs.settle(250_000, Verdict::Accept).await;
+        jobs.settle(250_000, AcknowledgeType::Accept).await;
     });
     with_jobs(&world, &[], async |jobs| {
         jobs.produce("c").await;
@@ -209,7 +212,7 @@ fn an_index_at_its_memory_limit_refuses_no_job_and_continues_when_jobs_are_gone(
             jobs.produce("b").await;
             assert_eq!([jobs.take(1000).await, jobs.take(1000).await], [vec![(0, 1)], vec![]]);
             assert!((1000..6000).contains(&jobs.counts().await[1]));
-            jobs.settle(0, Verdict::Return).await;
+            jobs.settle(0, AcknowledgeType::Return).await;
             jobs.trim(9000).await;
             assert_eq!(jobs.counts().await, [2, 999, 0]);
         },
@@ -224,8 +227,8 @@ fn the_order_can_be_turned_on_and_off_while_workers_hold_jobs() {
         jobs.set(ORDERED).await;
         jobs.produce("a b").await;
         assert_eq!(jobs.take(0).await, [(4, 1)]);
-        jobs.settle(1, Verdict::Accept).await;
-        jobs.settle(2, Verdict::Release(None)).await;
+        jobs.settle(1, AcknowledgeType::Accept).await;
+        jobs.settle(2, AcknowledgeType::Release(None)).await;
         assert_eq!(jobs.take(100).await, []);
         jobs.set(("queue.order", "none")).await;
         assert_eq!(jobs.take(0).await, [(2, 2), (3, 1)]);
@@ -234,22 +237,27 @@ fn the_order_can_be_turned_on_and_off_while_workers_hold_jobs() {
 
 #[test]
 fn a_purged_job_blocks_its_key_while_it_runs() {
-    for verdict in [Some(Verdict::Accept), Some(Verdict::Release(None)), Some(Verdict::Reject), None] {
+    for verdict in [
+        Some(AcknowledgeType::Accept),
+        Some(AcknowledgeType::Release(None)),
+        Some(AcknowledgeType::Reject),
+        None,
+    ] {
         with_jobs(&MemWorld::new(), &[ORDERED, ("queue.lock.ms", "5000")], async move |jobs| {
             jobs.produce("c a a b b").await;
             assert_eq!(jobs.take(0).await.len(), 3);
-            jobs.settle(3, Verdict::Release(Some(600_000))).await;
+            jobs.settle(3, AcknowledgeType::Release(Some(600_000))).await;
             jobs.trim(5).await;
             jobs.produce("a b").await;
             assert_eq!(jobs.take(1000).await, [(6, 1)]);
-            jobs.settle(6, Verdict::Accept).await;
+            jobs.settle(6, AcknowledgeType::Accept).await;
             assert_eq!((jobs.take(1000).await, jobs.counts().await), (vec![], [0, 1, 0]));
             match verdict {
                 Some(verdict) => jobs.settle(1, verdict).await,
                 None => jobs.sleep(4).await,
             }
             assert_eq!(jobs.take(1000).await, [(5, 1)]);
-            jobs.settle(5, Verdict::Accept).await;
+            jobs.settle(5, AcknowledgeType::Accept).await;
             jobs.sleep(6).await;
             assert_eq!(left(&jobs.backend, jobs.place).await, [0; 0]);
         });
@@ -295,7 +303,7 @@ fn a_new_leader_waits_for_a_running_job_that_is_purged_or_older_than_the_order()
                 jobs.counts().await == [1, 0, 0],
                 "{status}"
             );
-            jobs.settle(0, Verdict::Accept).await;
+            jobs.settle(0, AcknowledgeType::Accept).await;
             assert_eq!(jobs.take(1000).await, [(1, 1)]);
         });
     }

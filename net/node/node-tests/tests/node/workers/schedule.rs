@@ -29,7 +29,7 @@ fn a_job_is_on_time_and_holds_up_only_its_key() {
         for (offset, due) in [(3, 0), (2, 2000), (0, 5000), (1, 5000)] {
             assert_eq!(jobs.take(9000).await, [(offset, 1)]);
             assert!((due..due + 50).contains(&(jobs.backend.wall_ms() - began)), "{offset}");
-            jobs.settle(offset, Verdict::Accept).await;
+            jobs.settle(offset, AcknowledgeType::Accept).await;
         }
     });
 }
@@ -45,7 +45,10 @@ fn after_a_restart_jobs_cannot_be_taken_or_accepted_early_and_equal_due_times_ke
     });
     with_jobs(&world, &[], async |jobs| {
         assert_eq!(jobs.take(2000).await, []);
-        assert_eq!(jobs.worker.acknowledge(0, 1, Verdict::Accept).await.unwrap_err().code, Code::NotAcquired);
+        assert_eq!(
+            jobs.worker.acknowledge(0, 1, AcknowledgeType::Accept).await.unwrap_err().code,
+            Code::NotAcquired
+        );
         jobs.sleep(60).await;
         let mut taken = Vec::new();
         for _ in 0..20 {
@@ -124,7 +127,7 @@ fn the_time_to_live_of_a_blocked_job_starts_when_its_predecessor_is_due() {
         jobs.send(Compression::None, &[("a", jobs.after(60_000)), ("a", None), ("b", None)]).await.unwrap();
         jobs.sleep(61).await;
         assert_eq!(jobs.take(0).await, [(0, 1)]);
-        jobs.settle(0, Verdict::Accept).await;
+        jobs.settle(0, AcknowledgeType::Accept).await;
     });
     with_jobs(&world, &[], async |jobs| {
         for (seconds, counts) in [(15, [1, 0, 0]), (30, [0; 3])] {
@@ -142,7 +145,7 @@ fn a_job_beyond_the_index_also_lives_from_the_due_time_of_its_predecessor() {
         jobs.sleep(2).await;
         jobs.send(Compression::None, &[("a", None)]).await.unwrap();
         jobs.sleep(89).await;
-        jobs.settle(0, Verdict::Accept).await;
+        jobs.settle(0, AcknowledgeType::Accept).await;
         for (seconds, counts) in [(70, [1, 0, 0]), (70, [0; 3])] {
             jobs.sleep(seconds).await;
             assert_eq!(jobs.counts().await, counts);
@@ -302,7 +305,7 @@ fn the_limit_refuses_only_new_scheduled_jobs_also_after_a_restart() {
             );
             jobs.send(codec, &[("-", None)]).await.unwrap();
             let [(offset, 1)] = jobs.take(5000).await[..] else { panic!("a due job is held up") };
-            jobs.settle(offset, Verdict::Accept).await;
+            jobs.settle(offset, AcknowledgeType::Accept).await;
         }
     };
     with_jobs(&world, &[SCHEDULED], async move |jobs| {
@@ -346,7 +349,7 @@ fn reminders_do_not_fill_a_bounded_queue_and_outlast_the_finished_jobs_around_th
                 let taken = [jobs.take(0).await, jobs.take(0).await].concat();
                 assert_eq!(taken.len(), 7);
                 for (offset, _) in taken {
-                    jobs.settle(offset, Verdict::Accept).await;
+                    jobs.settle(offset, AcknowledgeType::Accept).await;
                 }
             }
             let mut offset = Offset(0);
@@ -379,7 +382,7 @@ fn unfinished_jobs_still_fill_a_queue_that_removes_its_finished_ones() {
     with_jobs(&MemWorld::new(), &[SCHEDULED, ("retention.bytes", "200000")], async |jobs| {
         jobs.send(Compression::None, &[("-", jobs.after(300_000)), ("-", None)]).await.unwrap();
         assert_eq!(jobs.take(1000).await, [(1, 1)]);
-        jobs.settle(1, Verdict::Accept).await;
+        jobs.settle(1, AcknowledgeType::Accept).await;
         let mut accepted = 0;
         for _ in 0..40 {
             let produced = produce_at(
@@ -406,7 +409,7 @@ fn a_producer_gets_a_retriable_error_until_the_finished_jobs_are_removed() {
                 .await
                 .unwrap();
             assert_eq!(jobs.take(1000).await, [(offset, 1)]);
-            jobs.settle(offset, Verdict::Accept).await;
+            jobs.settle(offset, AcknowledgeType::Accept).await;
         }
         jobs.set(("retention.bytes", "50000")).await;
         assert_eq!(jobs.send(Compression::None, &[("-", None)]).await.unwrap_err().code, Code::Busy);
@@ -430,7 +433,7 @@ fn a_finished_last_job_does_not_keep_its_queue_full() {
             .await
             .unwrap();
             assert_eq!(jobs.take(1000).await, [(offset, 1)]);
-            jobs.settle(offset, Verdict::Accept).await;
+            jobs.settle(offset, AcknowledgeType::Accept).await;
             jobs.sleep(3).await;
         }
     });
