@@ -98,6 +98,17 @@ pub enum BenchCommand {
     /// Measure maximum throughput: pipelined records, batches with a consumer, large batches, many
     /// partitions.
     Load,
+    /// Measure the highest rate of a Kafka broker, and its latency at rising rates.
+    ///
+    /// It starts a node with one shard, or loads the PLAINTEXT Kafka listener that --server names: that of
+    /// Flumen, Kafka or Redpanda. It writes only to topics that it creates, verifies every batch, and deletes
+    /// the topics afterwards. The loads for --only are tiny, pipelined, java, large, read and paced.
+    #[command(after_help = "\
+Examples:
+  flumen bench capacity --html capacity.html
+  flumen bench capacity --server kafka1:9092 --replicas 3 --max-bytes 50GB
+  flumen bench capacity --only java --record-bytes 4KiB --partitions 64 --rounds 3")]
+    Capacity(CapacityArgs),
     /// Measure catch-up reads from disk, their effect on producers, and end-to-end latency.
     Read,
     /// Measure a feed with many subscribers: the time until the last has a record, and the acks of another
@@ -199,6 +210,38 @@ Examples:
     },
 }
 
+/// The options of `bench capacity`.
+#[derive(Args, Clone, Debug, PartialEq, Eq)]
+pub struct CapacityArgs {
+    /// Stop after writing this much, before replication. The benchmark's own node gets at most half of the
+    /// free disk space.
+    #[arg(long, value_name = "SIZE", default_value = "10GB", value_parser = volume)]
+    pub max_bytes: u64,
+    /// Partitions of each topic. Default: that of each load.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub partitions: Option<u32>,
+    /// Size of a record's value. Default: that of each load.
+    #[arg(long, value_name = "SIZE", value_parser = record_bytes)]
+    pub record_bytes: Option<u32>,
+    /// Records in a batch. Default: that of each load, up to 1 MiB.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub batch_records: Option<u32>,
+    /// Replication factor of the topics. Default: the broker's.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    pub replicas: Option<i16>,
+}
+
+fn volume(text: &str) -> Result<u64, &'static str> {
+    units::bytes(text)
+        .filter(|bytes| *bytes >= 1_000_000)
+        .ok_or("must be a size of at least 1MB, such as 10GB")
+}
+
+fn record_bytes(text: &str) -> Result<u32, &'static str> {
+    let bytes = units::bytes(text).filter(|bytes| (8..=1_000_000).contains(bytes));
+    bytes.map(|bytes| bytes as u32).ok_or("must be from 8 bytes to 1MB")
+}
+
 /// A list of CPU numbers, in the given order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CpuList(pub Vec<usize>);
@@ -275,6 +318,8 @@ mod tests {
             "baseline --seconds nan",
             "baseline --seconds -1",
             "baseline --cpus a",
+            "capacity --max-bytes 10",
+            "capacity --record-bytes 7",
             "fly",
         ] {
             assert!(parse(line).is_err(), "{line}");

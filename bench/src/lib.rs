@@ -6,6 +6,7 @@
 mod address;
 pub mod args;
 pub mod baseline;
+mod capacity;
 pub mod cluster;
 pub mod drive;
 mod error;

@@ -102,7 +102,10 @@ impl Environment {
 }
 
 /// Returns the primary backend and the others. Without names, it selects only the default.
-fn choose(backends: &[BackendEntry], wanted: &[String]) -> Result<(BackendEntry, Vec<BackendEntry>)> {
+pub(crate) fn choose(
+    backends: &[BackendEntry],
+    wanted: &[String],
+) -> Result<(BackendEntry, Vec<BackendEntry>)> {
     let find = |name: &String| {
         backends.iter().find(|backend| backend.name() == name).cloned().ok_or_else(|| {
             let names = backends.iter().map(BackendEntry::name).collect::<Vec<_>>().join(", ");

@@ -3,6 +3,7 @@
 
 use crate::args::{BenchArgs, BenchCommand, Common};
 use crate::baseline::BackendEntry;
+use crate::capacity;
 use crate::cluster::{self, Members};
 use crate::error::failed;
 use crate::growth;
@@ -37,8 +38,18 @@ pub struct Launchers {
 }
 
 impl Launchers {
-    fn nodes(&self) -> Result<&Arc<dyn Nodes>> {
+    pub(crate) fn nodes(&self) -> Result<&Arc<dyn Nodes>> {
         self.nodes.as_ref().ok_or_else(cannot_start_nodes)
+    }
+
+    /// Adds a warning about an unoptimized build to a report.
+    fn with_build_note(&self, mut document: Document) -> Document {
+        if !self.is_optimized {
+            document
+                .notes
+                .push("the build is unoptimized: these results are not a release build's".to_owned());
+        }
+        document
     }
 
     fn members(&self) -> Result<&Arc<dyn Members>> {
@@ -72,6 +83,10 @@ pub fn run(args: &BenchArgs, launchers: &Launchers) -> ExitCode {
             launchers,
         ),
         BenchCommand::Growth { gigabytes } => run_growth(&args.common, gigabytes, launchers),
+        BenchCommand::Capacity(ref capacity) => {
+            let report = |document| deliver(&launchers.with_build_note(document), &args.common);
+            capacity::run(&args.common, capacity, launchers, report).map(|()| true)
+        }
         _ => run_benchmark(args, launchers)
             .and_then(|document| deliver(&document, &args.common).map(|()| document.claims_hold())),
     };
@@ -148,20 +163,16 @@ pub fn run_benchmark(args: &BenchArgs, launchers: &Launchers) -> Result<Document
         BenchCommand::Soak { minutes, rate } => {
             subcommands::soak::plan(&environment, &common, launchers.nodes()?, minutes, rate)?
         }
-        BenchCommand::Cluster { .. } | BenchCommand::Growth { .. } => {
+        BenchCommand::Capacity(_) | BenchCommand::Cluster { .. } | BenchCommand::Growth { .. } => {
             return Err(Error::new(
                 Code::Unsupported,
-                "bench cluster and bench growth have their own report formats",
+                "bench capacity, cluster and growth have no plan of parts; call `run`",
             ));
         }
     };
     // The spinner's thread must not run during measurements.
     drop(waiting);
-    let mut document = execute(plan, &environment, &common)?;
-    if !launchers.is_optimized {
-        document.notes.push("the build is unoptimized: these results are not a release build's".to_owned());
-    }
-    Ok(document)
+    Ok(launchers.with_build_note(execute(plan, &environment, &common)?))
 }
 
 /// Prints the report and writes the requested files.

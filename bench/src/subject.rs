@@ -20,6 +20,7 @@ pub use secured::Storm;
 use crate::drive::Target;
 use crate::measure::ServerCounters;
 use flumen_model::error::{Code, Error, Result};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -150,6 +151,8 @@ pub struct Start {
     pub spins: bool,
     /// Whether a started node has its default cache instead of a minimal one.
     pub caches: bool,
+    /// The address of a started node's Kafka listener, if it has one.
+    pub kafka: Option<SocketAddr>,
     /// The folder for `--security` of a started node.
     pub security: Option<PathBuf>,
     /// The client settings with which the benchmark connects.
@@ -166,6 +169,7 @@ impl Start {
             backend,
             spins: true,
             caches: true,
+            kafka: None,
             security: None,
             credentials: None,
         }

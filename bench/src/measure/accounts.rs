@@ -20,6 +20,9 @@ pub struct Account {
     pub own_ticks: u64,
     /// CPU time of all other processes, including kernel workers that serve the benchmark.
     pub other_ticks: u64,
+    /// Time in which the hypervisor ran other machines. It is part of `other_ticks`.
+    #[serde(default)]
+    pub steal_ticks: u64,
     /// Reads that the disk completed.
     pub disk_reads: u64,
     /// Writes that the disk completed.
@@ -37,6 +40,11 @@ impl Account {
         self.other_ticks as f64 / self.cpu_ticks.max(1) as f64
     }
 
+    /// The share of all CPU time that was steal time, from 0 to 1.
+    pub fn steal_share(&self) -> f64 {
+        self.steal_ticks as f64 / self.cpu_ticks.max(1) as f64
+    }
+
     /// Microseconds of the benchmark's CPU time per record, or 0 without records. It uses the rate rather
     /// than the count, because the warm-up uses CPU but is not counted.
     pub fn own_us_per_record(&self, records_per_s: f64) -> f64 {
@@ -51,6 +59,7 @@ impl AddAssign for Account {
         self.cpu_ticks += other.cpu_ticks;
         self.own_ticks += other.own_ticks;
         self.other_ticks += other.other_ticks;
+        self.steal_ticks += other.steal_ticks;
         self.disk_reads += other.disk_reads;
         self.disk_writes += other.disk_writes;
         self.disk_write_bytes += other.disk_write_bytes;
@@ -77,6 +86,7 @@ pub struct Reading<'a> {
 struct Counters {
     total: u64,
     busy: u64,
+    steal: u64,
     own: u64,
     disk: [u64; 4],
 }
@@ -88,7 +98,8 @@ impl Watch {
     }
 
     fn read(&self, pids: &[u32]) -> Counters {
-        let (total, busy) = read(&["/proc/stat"]).as_deref().and_then(machine_ticks).unwrap_or_default();
+        let (total, busy, steal) =
+            read(&["/proc/stat"]).as_deref().and_then(machine_ticks).unwrap_or_default();
         let others = pids.iter().map(u32::to_string);
         let own = others
             .chain(["self".to_owned()])
@@ -97,6 +108,7 @@ impl Watch {
         Counters {
             total,
             busy,
+            steal,
             own: own.sum(),
             disk: disk.as_deref().and_then(disk_counts).unwrap_or_default(),
         }
@@ -114,6 +126,7 @@ impl Reading<'_> {
             cpu_ticks: after.total.saturating_sub(before.total),
             own_ticks: own,
             other_ticks: after.busy.saturating_sub(before.busy).saturating_sub(own),
+            steal_ticks: after.steal.saturating_sub(before.steal),
             disk_reads: disk(0),
             disk_writes: disk(1),
             disk_write_bytes: disk(2) * SECTOR_BYTES,
@@ -137,11 +150,11 @@ fn numbers(text: &str) -> Vec<u64> {
     text.split_ascii_whitespace().map_while(|word| word.parse().ok()).collect()
 }
 
-/// All and busy ticks of `/proc/stat`: user, nice, system, *idle*, *iowait*, irq, softirq, steal.
-fn machine_ticks(stat: &str) -> Option<(u64, u64)> {
+/// All, busy and steal ticks of `/proc/stat`: user, nice, system, *idle*, *iowait*, irq, softirq, steal.
+fn machine_ticks(stat: &str) -> Option<(u64, u64, u64)> {
     let ticks = numbers(stat.lines().next()?.strip_prefix("cpu ")?);
     let total: u64 = ticks.get(..8)?.iter().sum();
-    Some((total, total - ticks[3] - ticks[4]))
+    Some((total, total - ticks[3] - ticks[4], ticks[7]))
 }
 
 /// User and system ticks from `/proc/PID/stat`, including exited threads. The command name may contain any
@@ -167,7 +180,7 @@ mod tests {
     #[test]
     fn idle_time_is_not_busy() {
         let stat = "cpu  100 1 50 1000 20 3 4 5 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n";
-        assert_eq!(machine_ticks(stat), Some((1183, 163)));
+        assert_eq!(machine_ticks(stat), Some((1183, 163, 5)));
         assert_eq!(machine_ticks("cpu 1 2"), None);
     }
 

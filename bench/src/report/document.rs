@@ -68,6 +68,21 @@ pub struct PartReport {
     pub account: Account,
     /// The server's journal activity in all its rounds, if a server ran.
     pub journal: Option<JournalWraps>,
+    /// The share of its CPU that the client used, if that was measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_cpu: Option<f64>,
+    /// Set if the part is one of a load's rising rates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<RateStep>,
+}
+
+/// One open-loop rate of a load.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RateStep {
+    /// The name of the part that has the load's capacity.
+    pub load: String,
+    /// The records per second that were due.
+    pub offered_per_s: f64,
 }
 
 impl PartReport {
@@ -96,6 +111,8 @@ impl PartReport {
             timeline_per_s: timeline(series),
             account,
             journal: series.journal(),
+            client_cpu: None,
+            step: None,
         }
     }
 }

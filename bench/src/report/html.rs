@@ -5,6 +5,7 @@ use super::MachineInfo;
 use super::document::{Document, PartReport};
 use super::plot::{self, Line};
 use super::units;
+use crate::measure::figures::Figure;
 use crate::measure::{Claim, Point, RoundStats, Verdict};
 use std::fmt::Write;
 
@@ -20,6 +21,7 @@ pub fn page(document: &Document) -> String {
     tiles(&mut page, document);
     notes(&mut page, document);
     claims(&mut page, document);
+    document.parts.iter().for_each(|part| latency_by_rate(&mut page, document, part));
     latencies(&mut page, document);
     figures(&mut page, document);
     throughput(&mut page, document);
@@ -158,10 +160,10 @@ fn range(claim: &Claim) -> String {
     )
 }
 
-/// Whether a part's latencies are those of single requests.
+/// Whether a part's latencies are those of single requests. A load's rising rates have a plot of their own.
 fn plotted(part: &PartReport) -> bool {
     let f = &part.figures;
-    f.has_latency() && f.bytes_per_s < PLOTTED_BYTES_MAX * f.records_per_s.max(1.0)
+    part.step.is_none() && f.has_latency() && f.bytes_per_s < PLOTTED_BYTES_MAX * f.records_per_s.max(1.0)
 }
 
 /// The plot lines of the selected parts. A part has the same colour in every plot, and the main part has the
@@ -187,6 +189,32 @@ fn lines<'a, P>(
 /// The lines of the latency plot.
 pub(super) fn latency_lines(document: &Document) -> Vec<Line<'_, Point>> {
     lines(document, plotted, |part| &part.curve)
+}
+
+/// Plots the open-loop rates of a load, if it has any.
+fn latency_by_rate(page: &mut String, document: &Document, load: &PartReport) {
+    let is_step = |part: &&PartReport| part.step.as_ref().is_some_and(|step| step.load == load.name);
+    let steps = document.parts.iter().filter(is_step).map(|part| &part.figures).filter(|f| f.has_latency());
+    let points =
+        [("p50", Figure::P50), ("p99", Figure::P99), ("p99.9", Figure::P999)].map(|(name, figure)| {
+            (name, Vec::from_iter(steps.clone().map(|f| (f.records_per_s, f.get(figure)))))
+        });
+    if points[0].1.is_empty() {
+        return;
+    }
+    let lines =
+        points.iter().zip(0..).map(|((name, points), colour)| Line { name, bold: false, colour, points });
+    let lines: Vec<_> = lines.collect();
+    let capacity = load.figures.records_per_s;
+    let svg = plot::latency_by_rate(&lines, capacity);
+    let _ = write!(page, "<section><h2>Latency by rate: {}</h2><figure>{svg}", escape(&load.name));
+    legend(page, &lines);
+    let _ = write!(
+        page,
+        "</figure><p class=\"dim\">Acknowledged records per second in an open loop, with latencies from the \
+         intended send time. The capacity is {} records/s.</p></section>",
+        units::rate(capacity)
+    );
 }
 
 fn latencies(page: &mut String, document: &Document) {

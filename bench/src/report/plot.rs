@@ -1,5 +1,5 @@
-//! SVG plots: latency by percentile, throughput over time, and growth. They have no background, and their
-//! colours suit both the light and the dark theme.
+//! SVG plots: latency by percentile, latency by rate, throughput over time, and growth. They have no
+//! background, and their colours suit both the light and the dark theme.
 
 use super::units;
 use crate::measure::Point;
@@ -180,6 +180,21 @@ pub(super) fn draw_percentiles(area: &Area<'_>, lines: &[Line<'_, Point>]) -> Dr
         lines,
         |points| points.iter().map(|point| (tail(point.quantile), point.us.max(LOG_MIN))).collect(),
     )
+}
+
+/// Plots latencies in microseconds by records per second, up to `capacity`. The latency axis is logarithmic.
+pub fn latency_by_rate(lines: &[Line<'_, (f64, f64)>], capacity: f64) -> String {
+    let points = || lines.iter().flat_map(|line| line.points);
+    let end = points().map(|(rate, _)| *rate).fold(capacity.max(1.0), f64::max);
+    inline("Latency by rate", |area| {
+        chart(
+            area,
+            (RangedCoordf64::from(0.0..end), &|rate| units::rate(*rate)),
+            (log_axis(points().map(|(_, us)| *us)), &|us| units::latency(*us)),
+            lines,
+            <[_]>::to_vec,
+        )
+    })
 }
 
 /// Plots records per second over time, with the axis starting at zero. Returns an empty string without

@@ -31,10 +31,13 @@ use std::time::Duration;
 const LINES_MIN: u64 = 200_000;
 /// How many times the journals wrap around, so that the results include their reuse.
 const JOURNAL_WRAPS: u64 = 2;
-/// The number of consumers that start with the producer.
+/// The producer is timed for this many quarters of the lines. The consumers start after that, because their
+/// comparisons would take the CPUs from the producer and the node.
+const TIMED_QUARTERS: u64 = 3;
+/// The number of consumers that start with the remaining lines.
 const EARLY: usize = 2;
 /// The late consumer starts when this fraction of the lines has been produced.
-const LATE_AT: f64 = 0.5;
+const LATE_AT: f64 = 0.9;
 /// How often the consumers' progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -58,6 +61,7 @@ fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
         "{:<12}{}{cut}: {lines}, {bytes}, produced repeatedly with numbered keys",
         "log", source.name
     ));
+    flush_build();
     let node = Node::start(node::directory(args.data.as_deref())?, args.native)?;
     let topic = node.topic()?;
     print_line(format!(
@@ -85,6 +89,15 @@ fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
         None => node.running.stop().map(|()| Exit::Ok)?,
     };
     Ok(if report.ok { end } else { Exit::Corrupt })
+}
+
+/// Flushes the filesystem of this program. A build leaves gigabytes in the page cache, whose writeback would
+/// stall the node's first writes.
+fn flush_build() {
+    let spinner = progress::waiting("flushing earlier writes to the disk");
+    // A failure concerns the files of other programs, and costs at most some speed.
+    let _ = std::fs::File::open("/proc/self/exe").map(rustix::fs::syncfs);
+    spinner.finish_and_clear();
 }
 
 /// The folder of this program, if `cargo run` has started it. That folder is not on the `PATH`.
@@ -119,9 +132,17 @@ fn work(args: &QuickstartArgs, source: &Source, node: &Node, topic: &Topic) -> R
         partitions: topic.partitions,
         shared: &shared,
     };
-    let (bytes, took, results) = publish_and_read(&mut publisher, target, node, reading)?;
-    let lines = publisher.lines();
-    let published = PublishResult { lines, bytes, fast_lines: lines - acks.count(), took, acks, baseline };
+    let bar = progress::fraction("publishing");
+    let timed = Target { lines: target.lines / 4 * TIMED_QUARTERS, ..target };
+    let fast = publisher.fast(timed, &node.running, &shared.acked, |fraction| {
+        show(&bar, fraction, shared.acked.load(Ordering::Relaxed));
+    });
+    bar.finish_and_clear();
+    let (bytes, took) = fast?;
+    let fast_lines = publisher.lines() - acks.count();
+    let all = Target { lines: target.lines.max(publisher.lines() / TIMED_QUARTERS * 4), bytes: 0 };
+    let results = publish_and_read(&mut publisher, all, node, reading)?;
+    let published = PublishResult { lines: publisher.lines(), bytes, fast_lines, took, acks, baseline };
     report(source, node, topic, published, results)
 }
 
@@ -131,14 +152,14 @@ fn publish_and_read(
     target: Target,
     node: &Node,
     reading: ReadJob<'_>,
-) -> Result<(u64, Duration, Vec<ReadResult>)> {
+) -> Result<Vec<ReadResult>> {
     let read: [AtomicU64; EARLY + 1] = Default::default();
     let (early, late) = read.split_at(EARLY);
     let shared = reading.shared;
     std::thread::scope(|scope| {
         let mut readers: Vec<Reader<'_>> =
             early.iter().map(|lines| Reader::start(scope, reading, lines)).collect();
-        let bar = progress::fraction("publishing");
+        let bar = progress::fraction("with readers");
         let fast = publisher.fast(target, &node.running, &shared.acked, |fraction| {
             if fraction >= LATE_AT && readers.len() == EARLY {
                 readers.push(Reader::start(scope, reading, &late[0]));
@@ -151,7 +172,7 @@ fn publish_and_read(
             Err(_) => shared.abort(),
         }
         let results = read_back(readers, &read, publisher.lines());
-        fast.map(|(bytes, took)| (bytes, took, results))
+        fast.map(|_| results)
     })
 }
 

@@ -75,7 +75,8 @@ fn security_init_command(program: &Path, dir: &Path) -> Command {
 /// defaults.
 fn start_command(program: &Path, journal_mib: u32, start: &Start, address: SocketAddr) -> Command {
     let mut command = Command::new(program);
-    command.args(["start", "--shards", "1", "--log-level", "warn", "--kafka", "off"]);
+    command.args(["start", "--shards", "1", "--log-level", "warn"]);
+    command.arg("--kafka").arg(start.kafka.map_or_else(|| "off".to_owned(), |kafka| kafka.to_string()));
     command.arg("--set").arg(format!("journal_bytes={journal_mib}MiB"));
     command.arg("--io-backend").arg(start.backend);
     if !start.spins {

@@ -49,9 +49,9 @@ pub(crate) struct Target {
 pub(crate) struct PublishResult {
     /// The total number of lines.
     pub(crate) lines: u64,
-    /// The bytes of the lines sent at full speed.
+    /// The bytes of the timed lines.
     pub(crate) bytes: u64,
-    /// The number of lines sent at full speed.
+    /// The number of timed lines, which were sent at full speed while no consumer ran.
     pub(crate) fast_lines: u64,
     /// Their duration, from the first send to the last acknowledgement.
     pub(crate) took: Duration,
@@ -131,6 +131,7 @@ impl<'a> Publisher<'a> {
         let began = Instant::now();
         let mut bytes = 0;
         let mut finished = self.sent;
+        let last = target.lines.max(self.sent + 1);
         loop {
             let number = self.sent + 1;
             let line = self.source.line(number - 1);
@@ -138,7 +139,7 @@ impl<'a> Publisher<'a> {
             self.producer.send(&record)?;
             self.sent = number;
             bytes += line.len() as u64;
-            if !number.is_multiple_of(POLL_EVERY_LINES) && number != target.lines {
+            if !number.is_multiple_of(POLL_EVERY_LINES) && number != last {
                 continue;
             }
             finished += self.collect()?;

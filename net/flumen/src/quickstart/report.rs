@@ -36,7 +36,7 @@ pub(crate) struct Report {
     pub(crate) lines: u64,
     /// The number of records in the topic.
     pub(crate) records: u64,
-    /// The throughput of the lines sent at full speed.
+    /// The throughput of the lines sent at full speed while no consumer ran.
     pub(crate) fast: Rate,
     /// The latency from send to durable acknowledgement, with one line in flight.
     pub(crate) ack: Latency,
@@ -139,9 +139,14 @@ impl Subscriber {
     }
 
     fn text(&self) -> String {
-        let name = if self.late { "joined late" } else { "from the start" };
+        let name = if self.late { "joined late" } else { "joined first" };
         match &self.error {
-            None => format!("{name:<14}  {}", self.rate.text()),
+            // Its rate is that of its comparisons, and says nothing about the node.
+            None => format!(
+                "{name:<14}  {} lines, {}",
+                units::count(self.rate.lines),
+                units::bytes(self.rate.bytes)
+            ),
             Some(error) => {
                 format!("{name:<14}  WRONG after {} lines: {error}", units::count(self.rate.lines))
             }
@@ -168,6 +173,7 @@ impl Report {
         }
         row("durability", &format!("{}: {}", self.durability, guarantee(&self.durability)));
         row("throughput", &self.fast.text());
+        row("", "from one producer; `flumen bench capacity` measures the node's limit");
         row(
             "ack",
             &format!("{}   one line at a time, {} of them", self.ack.text(), units::count(self.ack.count)),

@@ -13,6 +13,7 @@ mod common;
 mod audit;
 mod backup;
 mod blocking_worker;
+mod capacity;
 mod commands;
 mod compacted_reads;
 mod conditional;

@@ -66,6 +66,7 @@ fn an_earlier_quickstart_in_the_directory_is_left_alone() {
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!((&report["topic"], &report["ok"]), (&topic.into(), &true.into()));
         assert_eq!((&report["lines"], &report["records"]), (&600.into(), &600.into()));
+        assert_eq!(report["fast"]["lines"], 450 - 15, "only the lines before the comparisons are timed");
         assert_eq!(report["subscribers"].as_array().unwrap().len(), 3);
     }
 }

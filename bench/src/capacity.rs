@@ -1,0 +1,181 @@
+//! `flumen bench capacity`: the highest rate of a broker under fixed loads, and its latency at rising rates. It
+//! speaks Kafka's protocol, so it measures other brokers too. Its client replays encoded batches, because a
+//! real client needs more CPU time than the broker.
+
+mod broker;
+mod ledger;
+mod loads;
+mod pacing;
+mod produce;
+mod read;
+mod results;
+mod runner;
+mod sockets;
+mod topics;
+
+use crate::args::{CapacityArgs, Common};
+use crate::baseline::Pins;
+use crate::baseline::scratch::ScratchDir;
+use crate::baseline::testbed::on_cpu;
+use crate::error::failed;
+use crate::measure::Watch;
+use crate::report::{Document, MachineInfo, document::utc, units};
+use crate::subject::{Node, Start};
+use crate::{Launchers, address, plan, sys};
+use flumen_model::error::{Code, Error, Result};
+use loads::Load;
+use pacing::Volume;
+use runner::Runner;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use topics::Topics;
+
+/// The signal that has requested the end of the run, or 0.
+#[derive(Default)]
+struct Interrupt(Arc<AtomicUsize>);
+
+impl Interrupt {
+    fn install() -> Result<Interrupt> {
+        let interrupt = Interrupt::default();
+        for signal in [SIGHUP, SIGINT, SIGTERM] {
+            signal_hook::flag::register_usize(signal, interrupt.0.clone(), signal as usize)
+                .map_err(|e| failed("failed to install signal handlers", e))?;
+        }
+        Ok(interrupt)
+    }
+
+    fn signal(&self) -> Option<i32> {
+        Some(self.0.load(Ordering::Relaxed) as i32).filter(|signal| *signal != 0)
+    }
+
+    fn check(&self) -> Result<()> {
+        self.signal().map_or(Ok(()), |_| Err(Error::new(Code::Closed, "interrupted by a signal")))
+    }
+}
+
+/// The broker under test.
+struct Subject {
+    address: String,
+    io_backend: &'static str,
+    /// The most bytes that the run may write.
+    volume: u64,
+    /// The benchmark's own node, which is dropped before its directory.
+    own: Option<(Box<dyn Node>, ScratchDir)>,
+}
+
+impl Subject {
+    fn open(common: &Common, args: &CapacityArgs, launchers: &Launchers, pins: Pins) -> Result<Subject> {
+        if let Some(address) = common.server.clone() {
+            if common.credentials.is_some() {
+                let text = "bench capacity supports neither TLS nor a login; omit --credentials and \
+                            $FLUMEN_CREDENTIALS, and name a PLAINTEXT listener";
+                return Err(Error::new(Code::Unsupported, text));
+            }
+            return Ok(Subject { address, io_backend: "the broker's", volume: args.max_bytes, own: None });
+        }
+        let (backend, _) = plan::choose(&launchers.backends, &common.io_backend)?;
+        let scratch = ScratchDir::create(&common.dir)?;
+        let kafka = address::free(1)?[0];
+        let start = Start::usual(scratch.path().join("node"), pins.server, backend.name());
+        let node = launchers.nodes()?.open(&Start { kafka: Some(kafka), ..start })?;
+        let free = sys::free_bytes(scratch.path()).map_err(|e| failed("failed to read the free space", e))?;
+        Ok(Subject {
+            address: kafka.to_string(),
+            io_backend: backend.name(),
+            volume: args.max_bytes.min(free / 2),
+            own: Some((node, scratch)),
+        })
+    }
+}
+
+/// Runs the benchmark, and passes its report to `deliver`. After a signal it cleans up, and then ends the
+/// process by that signal.
+pub(crate) fn run(
+    common: &Common,
+    args: &CapacityArgs,
+    launchers: &Launchers,
+    deliver: impl FnOnce(Document) -> Result<()>,
+) -> Result<()> {
+    let loads = loads::select(common, args)?;
+    let pins = Pins::choose(&common.cpus.0)?;
+    let interrupt = Interrupt::install()?;
+    let subject = Subject::open(common, args, launchers, pins)?;
+    let mut topics = Topics::new(&subject.address, args.replicas);
+    announce(&subject, &topics, &loads);
+    let measured = measure(common, &subject, pins, &loads, &mut topics, &interrupt);
+    // The topics of the benchmark's own node go with its directory.
+    let deleted = if subject.own.is_some() { Ok(()) } else { topics.delete_all() };
+    drop(subject);
+    if let Some(signal) = interrupt.signal() {
+        if let Err(error) = &deleted {
+            let _ = writeln!(io::stderr(), "flumen bench: {error}");
+        }
+        let _ = signal_hook::low_level::emulate_default_handler(signal);
+    }
+    match (measured.and_then(deliver), deleted) {
+        (Err(first), Err(then)) => Err(Error::new(first.code, format!("{first}\nflumen bench: {then}"))),
+        (first, then) => first.and(then),
+    }
+}
+
+/// States what the run will write, also when only JSON is requested.
+fn announce(subject: &Subject, topics: &Topics, loads: &[Load]) {
+    let mut text = format!(
+        "writing at most {} (--max-bytes) to {}, in new topics {}*, which are deleted afterwards\n",
+        units::bytes(subject.volume as f64),
+        if subject.own.is_some() { "a new node" } else { &subject.address },
+        topics.prefix()
+    );
+    text.extend(loads.iter().map(|load| format!("  {:<10} {}\n", load.name, load.about())));
+    let _ = io::stderr().write_all(text.as_bytes());
+}
+
+fn measure(
+    common: &Common,
+    subject: &Subject,
+    pins: Pins,
+    loads: &[Load],
+    topics: &mut Topics,
+    interrupt: &Interrupt,
+) -> Result<Document> {
+    let started = utc(flumen_io::system_time().0);
+    let cpus = sys::allowed_cpus().map_err(|e| failed("failed to read the CPU affinity", e))?.len();
+    let machine = MachineInfo::read(&common.dir, cpus);
+    let mut replicas = 0;
+    for load in loads {
+        replicas = topics.create(load, interrupt)?;
+    }
+    let runner = Runner {
+        common,
+        topics,
+        interrupt,
+        watch: Watch { device: subject.own.as_ref().map(|_| machine.device.clone()) },
+        pids: subject.own.as_ref().map_or_else(Vec::new, |(node, _)| node.pids()),
+        volume: Volume::new(subject.volume),
+        results: results::Results::default(),
+    };
+    let (results, volume) = std::thread::scope(|scope| {
+        on_cpu(scope, pins.client, || runner.run(loads)).join().expect("a panic of the client ends the run")
+    })?;
+    let mut document = results.document();
+    document.started = started;
+    document.machine = machine;
+    document.io_backend = subject.io_backend.to_owned();
+    document.durability = format!("acks=all, {}", units::plural(replicas as u64, "replica"));
+    let own = format!("one shard on CPU {}, journal of {} MiB", pins.server, common.journal_mib);
+    document.configuration = [
+        ("broker", common.server.clone().unwrap_or(own)),
+        ("client CPU", pins.client.to_string()),
+        ("seconds a part", common.seconds.as_secs_f64().to_string()),
+        ("bytes written", volume.used().to_string()),
+        ("bytes allowed", subject.volume.to_string()),
+    ]
+    .map(|(name, value)| (name.to_owned(), value))
+    .into();
+    if subject.own.is_some() && pins.server == pins.client {
+        document.notes.push("the node and the client shared one CPU, so the node can do more".to_owned());
+    }
+    Ok(document)
+}

@@ -1,0 +1,150 @@
+//! The order of a run: rounds of every load at its capacity, and then each load at rising shares of that.
+
+use super::Interrupt;
+use super::ledger::Template;
+use super::loads::{LARGE, Load, PACED, READ};
+use super::pacing::{Pace, Tally, Volume};
+use super::produce::Producers;
+use super::read::Consumers;
+use super::results::{PartInfo, Results, Run};
+use super::topics::Topics;
+use crate::args::Common;
+use crate::error::failed;
+use crate::measure::Watch;
+use crate::report::document::RateStep;
+use crate::report::progress::Progress;
+use crate::report::units;
+use crate::sys;
+use flumen_model::error::Result;
+use std::time::Instant;
+
+/// The open-loop rates, in percent of a load's capacity.
+const STEPS: [u32; 4] = [25, 50, 75, 90];
+/// The requests per second of the paced load.
+const PACED_RATES: [u32; 2] = [1000, 5000];
+
+/// Runs the loads on the calling thread.
+pub(super) struct Runner<'a> {
+    pub(super) common: &'a Common,
+    pub(super) topics: &'a Topics,
+    pub(super) interrupt: &'a Interrupt,
+    pub(super) watch: Watch,
+    /// The benchmark's own node.
+    pub(super) pids: Vec<u32>,
+    pub(super) volume: Volume,
+    pub(super) results: Results,
+}
+
+impl Runner<'_> {
+    pub(super) fn run(mut self, loads: &[Load]) -> Result<(Results, Volume)> {
+        let parts: Vec<PartInfo> = loads.iter().flat_map(round_parts).collect();
+        let stepped = || loads.iter().filter(|load| load.name != PACED);
+        let rounds = usize::from(self.common.rounds);
+        let in_rounds = rounds * parts.len();
+        let progress = Progress::new(in_rounds + stepped().count() * STEPS.len(), 1, self.common.json_only);
+        for round in 0..rounds {
+            let before = self.volume.used();
+            for (at, part) in parts.iter().enumerate() {
+                progress.part(round * parts.len() + at, round, &part.name);
+                self.measure(part)?;
+            }
+            // Another round must leave enough of the volume for the steps.
+            let needed = (self.volume.used() - before) * u64::from(100 + STEPS.iter().sum::<u32>()) / 100;
+            if round + 1 < rounds && (self.volume.is_exhausted() || needed > self.volume.left()) {
+                let done = round + 1;
+                self.results.note(format!(
+                    "the volume allowed {done} of {rounds} rounds; raise --max-bytes for more"
+                ));
+                break;
+            }
+        }
+        let steps = stepped().flat_map(|load| STEPS.map(|percent| (load, percent)));
+        for (done, (load, percent)) in (in_rounds..).zip(steps) {
+            let Some(capacity) = self.results.records_per_s(load.name) else { continue };
+            let part = step(load, capacity, percent);
+            progress.part(done, 0, &part.name);
+            progress.set_message(format!("open loop: {}", part.name));
+            self.measure(&part)?;
+        }
+        Ok((self.results, self.volume))
+    }
+
+    /// Produces, and then reads back and verifies what was acknowledged.
+    fn measure(&mut self, part: &PartInfo) -> Result<()> {
+        if self.volume.is_exhausted() {
+            self.results.cut_short(&part.name);
+            return Ok(());
+        }
+        let load = &part.load;
+        let placement = self.topics.placement(load)?;
+        let template = Template::new(load, flumen_io::system_time())?;
+        let timing = (part.pace, self.common.seconds);
+        let (producers, poller) =
+            Producers::connect(load, &placement, &template, timing, &mut self.volume, self.interrupt)?;
+        let (produced, acked) = accounted(&self.watch, &self.pids, || producers.run(poller))?;
+        let (consumers, poller) = Consumers::connect(&placement, &acked, self.interrupt)?;
+        let (read, ()) =
+            accounted(&self.watch, &self.pids, || Ok((consumers.run(poller, load, &template)?, ())))?;
+        if self.volume.is_exhausted() {
+            self.results.cut_short(&part.name);
+        }
+        self.results.add(part, produced);
+        if part.name == LARGE && self.common.wants(&[READ]) {
+            let about = format!("the records of {LARGE}, 1 MiB a fetch, each compared with what was sent");
+            self.results.add(&PartInfo { name: READ.to_owned(), about, ..part.clone() }, read);
+        }
+        Ok(())
+    }
+}
+
+/// Runs `work`, and adds the use of the machine and of this thread's CPU to its tally.
+fn accounted<T>(watch: &Watch, pids: &[u32], work: impl FnOnce() -> Result<(Tally, T)>) -> Result<(Run, T)> {
+    let cpu_time = || sys::thread_cpu_time().map_err(|e| failed("failed to read the client's CPU time", e));
+    let reading = watch.start(pids);
+    let (began, cpu_before) = (Instant::now(), cpu_time()?);
+    let (Tally { mut sample, throttled, .. }, rest) = work()?;
+    let client_cpu = (cpu_time()? - cpu_before).div_duration_f64(began.elapsed());
+    sample.account = reading.end();
+    Ok((Run { sample, throttled, client_cpu }, rest))
+}
+
+/// What a load runs in each round.
+fn round_parts(load: &Load) -> Vec<PartInfo> {
+    let part = |name, how: String, pace| PartInfo {
+        name,
+        about: format!("{}, {how}", load.about()),
+        load: *load,
+        pace,
+        step: None,
+    };
+    if load.name == PACED {
+        let paced = |rate| {
+            part(
+                format!("{PACED}_{rate}"),
+                format!("{rate} requests/s, polling"),
+                Pace::Open(f64::from(rate)),
+            )
+        };
+        return PACED_RATES.map(paced).into();
+    }
+    vec![part(
+        load.name.to_owned(),
+        format!("{} in flight each", load.in_flight),
+        Pace::Closed(load.in_flight),
+    )]
+}
+
+/// A load in an open loop, at a share of its capacity in records per second.
+fn step(load: &Load, capacity: f64, percent: u32) -> PartInfo {
+    let records = f64::from(load.records);
+    // Longer pauses between requests would look like a broker that does not respond.
+    let requests_per_s = (capacity * f64::from(percent) / 100.0 / records).max(1.0);
+    let offered_per_s = (requests_per_s * records).round();
+    PartInfo {
+        name: format!("{}@{percent}%", load.name),
+        about: format!("open loop at {} records/s", units::rate(offered_per_s)),
+        load: *load,
+        pace: Pace::Open(requests_per_s),
+        step: Some(RateStep { load: load.name.to_owned(), offered_per_s }),
+    }
+}
