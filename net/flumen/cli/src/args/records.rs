@@ -112,7 +112,7 @@ pub struct ProduceArgs {
     #[arg(short = 'Z', long, aliases = ["tombstone", "null-marker"], value_name = "TEXT")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "")]
     pub null: Option<String>,
-    /// Keep every byte except the line feed, including carriage returns and a byte order mark.
+    /// Keep every byte except the line feed, including carriage returns, a byte order mark and UTF-16.
     #[arg(long)]
     pub raw: bool,
     /// Skip lines that are too large for a record instead of stopping.
