@@ -91,11 +91,17 @@ impl<B: IoBackend> Shard<B> {
 
     /// Starts a standalone node: initializes the metadata of a new directory and publishes it to the shards.
     /// The node is ready when this returns. Corrupt committed offsets do not keep topics from being served;
-    /// only requests for offsets fail.
+    /// only requests for offsets fail. `level` is the directory's.
     ///
     /// # Errors
     /// The metadata is corrupt, or belongs to another node or shard count.
-    pub async fn start_standalone(self: &Rc<Self>, node: Uuid, directory: Uuid, shards: u16) -> Result<()> {
+    pub async fn start_standalone(
+        self: &Rc<Self>,
+        node: Uuid,
+        directory: Uuid,
+        shards: u16,
+        level: Level,
+    ) -> Result<()> {
         let now = UnixMillis(self.backend.wall_ms());
         let controller = self.require_controller()?;
         let coordinator = self.require_group_coordinator()?;
@@ -122,8 +128,10 @@ impl<B: IoBackend> Shard<B> {
             self.progress.notified().await;
         }
 
-        let init = Init::fresh(node, directory, shards, Level::NEWEST.features(), now);
-        controller.commit_and_wait(&Command::Init(init)).await?;
+        let init = Init::fresh(node, directory, shards, level.features(), now);
+        controller.commit(&Command::Init(init)).await?;
+        // `flumen finalize` raises only the directory's level.
+        controller.finalize(level.features()).await?;
         coordinator.start();
         Ok(())
     }

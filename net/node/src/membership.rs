@@ -118,9 +118,8 @@ impl<B: IoBackend> Membership<B> {
         let Superblock { directory_id, shards, .. } = self.superblock;
         let first_shard = core_shards.first_shard();
         let Some((member, old_copies)) = self.cluster.as_ref().zip(core_shards.old_copies()) else {
-            first_shard.start_standalone(directory_id, directory_id, shards).await?;
-            // `flumen finalize` raises only the directory's level.
-            return first_shard.require_controller()?.finalize(self.superblock.features).await;
+            let level = Level::of(self.superblock.features);
+            return first_shard.start_standalone(directory_id, directory_id, shards, level).await;
         };
         context.observer.waiting_for_peers();
         let readers = member.peers.roster().clone();

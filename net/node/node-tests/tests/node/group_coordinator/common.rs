@@ -99,7 +99,7 @@ pub async fn start_with(backend: &MemBackend, limits: Limits) -> [Rc<Shard<MemBa
             shard_zero.controller().unwrap().handle_report(report);
         }
     }));
-    first.start_standalone(NODE, NODE, 2).await.unwrap();
+    first.start_standalone(NODE, NODE, 2, flumen_engine::Level::NEWEST).await.unwrap();
     // Return shard 0 twice, as two connections. On a real node, the router forwards requests from other
     // shards.
     [first.clone(), first]

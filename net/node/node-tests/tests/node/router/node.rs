@@ -101,7 +101,10 @@ impl Node {
             }));
         }
         self.shard.require_controller().unwrap().connect(inboxes);
-        self.shard.start_standalone(NODE, NODE, self.cores as u16).await.unwrap();
+        self.shard
+            .start_standalone(NODE, NODE, self.cores as u16, flumen_engine::Level::NEWEST)
+            .await
+            .unwrap();
     }
 
     /// Sends concurrent requests for unknown partitions to a shard.
