@@ -179,7 +179,7 @@ impl<B: IoBackend> ShardFetches<B> {
         let backend = self.shard.backend();
         let began = backend.now();
         while !state.is_enough() && !waiter.must_complete() {
-            // An error during the wait brings the deadline forward.
+            // An error that the client has just received does not end the wait, but shortens it.
             let left = fetch_deadline(began, state.wait()).since(backend.now());
             waiter.sleep_through(state.bytes_missing());
             let is_over = left.is_zero() || timeout(backend, left, waiter.woken()).await.is_err();

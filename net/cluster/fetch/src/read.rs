@@ -120,7 +120,7 @@ impl<B: IoBackend> ShardFetches<B> {
         let is_truncated =
             is_redirected || next.is_some_and(|next| next < partition.visible_end(isolation, high_watermark));
         let last_stable = partition.visible_end(Isolation::Committed, high_watermark);
-        debug_assert!(is_first || bytes_of(&records) <= bytes_max, "only the first may exceed the limit");
+        debug_assert!(records.is_empty() || !is_redirected, "a response has records or a redirect");
         Ok(FetchedPart {
             high_watermark,
             log_start: partition.log_start(),
