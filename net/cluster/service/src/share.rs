@@ -6,15 +6,14 @@ use crate::queue::AcquireMode;
 use flumen_engine::groups::{
     AlterGroupSettings, AnyGroupRequest, DeleteGroups, DescribeShareGroups, ShareGroup,
 };
-use flumen_engine::metadata::Command;
 use flumen_engine::oneshot::Receiver;
 use flumen_engine::shares::{AcknowledgeType, LockExtension, QuarantineStatus, Share};
 use flumen_engine::{Feature, Partition};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Kind, Result};
 use flumen_rpc::{
-    AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, ChangeMetadata, CloseShareSession,
-    CountShared, ExtendLocks, QuarantineWorker, QueueStatus, ResetShared, single_result,
+    AcknowledgeShared, AcquireOutcome, AcquireShared, AnnounceRenewal, CloseShareSession, CountShared,
+    ExtendLocks, QuarantineWorker, QueueStatus, ResetShared, single_result,
 };
 use std::future::Future;
 use std::rc::Rc;

@@ -12,7 +12,6 @@ mod timers;
 
 use crate::queue_offsets::raise_to_log_start;
 use flumen_engine::groups::CommitOffsets;
-use flumen_engine::metadata::Command;
 use flumen_engine::offsets::Commit;
 use flumen_engine::transactions::{Action, TransactionChange, TransactionalId, Transactions, check_id};
 use flumen_engine::{Feature, GroupCoordinator, Shard};
@@ -23,7 +22,7 @@ use flumen_model::{Code, Error, Kind, ProducerId, Result};
 use flumen_rpc::transactions::{
     AddToTransaction, EndTransaction, FetchStableOffsets, InitTransactions, StableOffsets, StageOffsets,
 };
-use flumen_rpc::{ChangeMetadata, NewProducer, Router, shutting_down};
+use flumen_rpc::{NewProducer, Router, shutting_down};
 use hold::MarkerHolds;
 use markers::MarkerWrites;
 use std::cell::Cell;

@@ -9,12 +9,10 @@ use flumen_engine::groups::{
     AlterGroupSettings, CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSettings, ListGroupSettings,
     SHARE_SETTINGS, ShareChange, ShareGroup, check_named,
 };
-use flumen_engine::metadata::Command;
 use flumen_engine::offsets::SubscriptionName;
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, SettingType, Source};
 use flumen_model::{Code, Result};
-use flumen_rpc::ChangeMetadata;
 
 fn config_entry(
     key: &str,

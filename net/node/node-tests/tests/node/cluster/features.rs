@@ -11,7 +11,7 @@ use flumen_io::mem::MemBackend;
 use flumen_log::superblock::{Feature, Level};
 use flumen_model::cluster::AdminOperation;
 use flumen_model::security::SecurityMode;
-use flumen_model::{Code, NodeId, RaftGroupId, Result, ShardId};
+use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
 use flumen_node::Secret;
 use flumen_peers::{
     Identity, LinkHandler, Links, Member, PeerListener, Roster, introduce, verify_membership,

@@ -1,7 +1,7 @@
 //! Tests that a cluster heals despite full disks, slow reassignments, fresh disks and controller failovers.
 
+use crate::cluster::each;
 use crate::cluster::nodes::{Nodes, ms};
-use crate::cluster::{each, each_unstarted};
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_model::cluster::{AdminOperation, ReassignmentProgress};

@@ -6,14 +6,14 @@ use flumen_engine::ShardConfig;
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster, MemProcess};
-use flumen_log::superblock::Feature;
+use flumen_log::superblock::{Feature, Superblock};
 use flumen_log::{ShardLogSpec, journal};
 use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{NodeId, ShardId};
 use flumen_simulated_node::{follow_metadata, open_shard, start_shard};
 use std::cell::RefCell;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use uuid::Uuid;
 
