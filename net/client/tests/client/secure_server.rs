@@ -9,7 +9,7 @@ use flumen_tls::issue::Authority;
 use flumen_tls::rustls::{ServerConfig, ServerConnection};
 use flumen_tls::{NodeTls, Pem};
 use flumen_wire::FrameKind;
-use flumen_wire::node::{self, AuthenticateReply, AuthenticateRequest};
+use flumen_wire::node::{AuthenticateReply, AuthenticateRequest};
 use flumen_wire::{Body, FRAME_HEADER_BYTES, Next, Opening, frame, read_opening};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};

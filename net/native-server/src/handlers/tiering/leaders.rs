@@ -6,7 +6,7 @@ use flumen_engine::metadata::{MetadataView, Topic};
 use flumen_engine::tiering::api::{PartitionResult, Task, TaskResult, TierReport};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_model::{Error, RaftGroupId, Result};
+use flumen_model::{RaftGroupId, Result};
 use flumen_rpc::Request;
 use flumen_rpc::tiering::{DescribeTiers, RunTierTask};
 use std::collections::BTreeMap;
