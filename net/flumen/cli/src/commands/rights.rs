@@ -185,10 +185,7 @@ impl Rights<'_> {
 
     fn of_group(&mut self, command: &GroupCommand) -> Result<()> {
         match command {
-            GroupCommand::List { long: false } => self.note_hidden(&[ResourceType::Group]),
-            GroupCommand::List { long: true } => {
-                self.note_hidden(&[ResourceType::Group, ResourceType::Topic])
-            }
+            GroupCommand::List => self.note_hidden(&[ResourceType::Group, ResourceType::Topic]),
             GroupCommand::Delete { name } => self.require(&[(Delete, Group(name))]),
             GroupCommand::Describe { name } => {
                 self.require(&[(Describe, Group(name))])?;
