@@ -154,7 +154,7 @@ impl Script {
         let set = vec![(MAINTENANCE.to_owned(), (!self.rng.one_in(3)).to_string())];
         let request = ChangeSettingsRequest { node: Some(NodeId(node as u32 + 1)), set, unset: Vec::new() };
         // A refusal is as good as a success.
-        let _ = self.site.call_node(&request).await;
+        let _ = self.site.call(&request).await;
     }
 
     fn two_nodes(&mut self) -> (usize, usize) {

@@ -10,7 +10,7 @@ use flumen_io::local::timeout;
 use flumen_io::mem::{MemBackend, MemStream};
 use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::{Error, Kind, RaftGroupId, ShardId};
-use flumen_wire::{Acks, HelloRequest, ProduceReply, Push, Request, decode_reply, node};
+use flumen_wire::{Acks, HelloRequest, ProduceReply, Push, Request, decode_reply};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -14,7 +14,7 @@ use flumen_kafka::{Api, codes};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{Kind, NodeId, Offset, PartitionNumber, ShardId, UnixMillis};
 use flumen_wire::node::{ChangeSettingsRequest, TieringRequest};
-use flumen_wire::{AlterTopicRequest, Request, StatusRequest, node};
+use flumen_wire::{AlterTopicRequest, Request, StatusRequest};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::collections::BTreeMap;
