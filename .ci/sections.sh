@@ -125,6 +125,7 @@ apt_install() {
 }
 install_prerequisites() {
     { command -v make && command -v cc; } >/dev/null || apt_install make gcc libc6-dev
+    command -v cmake >/dev/null || apt_install cmake
     python3 -c 'import ensurepip' 2>/dev/null || apt_install python3-venv
     { command -v kcat && cc -E -include librdkafka/rdkafka.h -; } &>/dev/null || apt_install kcat librdkafka-dev
     command -v cargo >/dev/null || { echo 'cargo is missing: install Rust with rustup' >&2; exit 1; }
