@@ -4,7 +4,6 @@ use super::*;
 use crate::frame::{self, FrameBuilder, Next};
 use crate::outgoing::Outgoing;
 use flumen_model::node::limits::{PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX, PEER_QUEUE_MESSAGES_MAX};
-use std::assert_matches;
 
 fn joined(slices: &[Bytes]) -> Vec<u8> {
     slices.concat()
@@ -72,7 +71,7 @@ fn payloads_are_sent_shared_and_only_small_ones_are_copied_on_receipt() {
 fn a_frame_holds_a_snapshot_of_the_most_offsets_and_transactional_ids() {
     let mut header = BytesMut::from(&frame::keepalive()[..]);
     header[..4].copy_from_slice(&((32u32 + 16 + 1) << 20).to_le_bytes());
-    assert_matches!(frame::next(&mut header), Ok(Next::NeedMore(_)));
+    assert!(matches!(frame::next(&mut header), Ok(Next::NeedMore(_))));
 }
 
 #[test]
