@@ -186,9 +186,9 @@ fn a_busy_worker_releases_unstarted_records_without_using_a_delivery_attempt() {
         let client = Client::new(&node.addr.to_string(), Settings::default());
         let [mut busy, mut idle] =
             [(); 2].map(|()| client.worker("jobs", WorkerSettings::default()).unwrap());
-        let long = busy.next().await.unwrap();
+        let long = busy.acquire().await.unwrap();
         for _ in 0..3 {
-            let job = tokio::time::timeout(Duration::from_secs(20), idle.next()).await.unwrap().unwrap();
+            let job = tokio::time::timeout(Duration::from_secs(20), idle.acquire()).await.unwrap().unwrap();
             assert_eq!(job.delivery_count(), 1);
             idle.accept(job).await.unwrap();
         }
