@@ -85,6 +85,11 @@ impl Topics {
         loop {
             interrupt.check()?;
             match self.placement(load).and_then(|placement| probe(&placement).map(|()| placement)) {
+                Ok(Placement { replicas, .. }) if (replicas as i16) < self.replicas => {
+                    let text =
+                        format!("the brokers gave topic {name} only {replicas} replicas; lower --replicas");
+                    return Err(Error::new(Code::InvalidReplication, text));
+                }
                 Ok(placement) => return Ok(placement.replicas),
                 Err(error) if Instant::now() > deadline => return Err(error),
                 Err(_) => std::thread::sleep(RETRY_DELAY),
