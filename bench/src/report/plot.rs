@@ -189,7 +189,9 @@ pub fn latency_by_rate(lines: &[Line<'_, (f64, f64)>], capacity: f64) -> String 
     inline("Latency by rate", |area| {
         chart(
             area,
-            (RangedCoordf64::from(0.0..end), &|rate| units::rate(*rate)),
+            (RangedCoordf64::from(0.0..end), &|rate| {
+                if *rate > 0.0 { units::rate(*rate) } else { "0".to_owned() }
+            }),
             (log_axis(points().map(|(_, us)| *us)), &|us| units::latency(*us)),
             lines,
             <[_]>::to_vec,
@@ -212,7 +214,9 @@ pub fn timeline(lines: &[Line<'_, f64>]) -> String {
         chart(
             area,
             (RangedCoordf64::from(0.0..100.0), &|percent| format!("{percent:.0} %")),
-            (RangedCoordf64::from(0.0..high * 1.08), &|rate| units::rate(*rate)),
+            (RangedCoordf64::from(0.0..high * 1.08), &|rate| {
+                if *rate > 0.0 { units::rate(*rate) } else { "0".to_owned() }
+            }),
             lines,
             place,
         )
