@@ -1,5 +1,6 @@
 # Sourced by .ci/run: the builds and checks that need only CPU time, and so can run beside the tests.
 
+# The newest version that conda-forge has. A later one would be compiled for minutes on every fresh machine.
 readonly DENY_VERSION=0.19.0
 readonly SINGLE_NODE_SEEDS=20 CLUSTER_SEEDS=40 COMBINED_SEEDS=30
 
