@@ -13,8 +13,9 @@ readonly cache="${XDG_CACHE_HOME:-$HOME/.cache}/flumen"
 # Lints, tests and the other checks share one build.
 readonly programs="$target/debug"
 
-# The releases whose programs, directories and APIs must keep working, oldest first.
-readonly RELEASES=(97bf063 dd1e0c7 c9a7c4ec f290d2de e4889052)
+# The release from which clusters upgrade node by node, and whose programs and APIs must keep working.
+NEWEST_RELEASE="$(<bench/newest-release)"
+readonly NEWEST_RELEASE
 
 mkdir -p "$target"
 skips="$(mktemp "$target/skips-XXXXXX")"
