@@ -261,20 +261,18 @@ mod tests {
         let with = report(2, 0);
         let without = report(1, 0);
         assert!(with.text().contains("The bare disk took 1000.0 (1000.0–1000.0) times as long"));
-        assert!(
-            with.text().contains("the bare disk 2000.00 s") && with.page().contains("<title>the bare disk")
-        );
-        assert!(!without.text().contains("bare") && !without.page().contains("<title>the bare disk"));
+        assert!(with.text().contains("the bare disk 2000.00 s") && with.page().contains("the bare disk"));
+        assert!(!without.text().contains("bare") && !without.page().contains("the bare disk"));
     }
 
     #[test]
     fn the_page_plots_time_and_memory_against_the_size() {
         let page = report(1, 0).page();
-        let path = |name: &str| {
-            let before = &page[..page.find(&format!("\"><title>{name}</title>")).expect("it is drawn")];
-            before.rsplit("d=\"").next().map(str::to_owned)
-        };
-        assert!(path("time") == path("work") && path("memory") != path("work"));
-        assert!(page.contains(">100 sheep</text>") && !page.contains("NaN"));
+        let lines = page.lines().filter(|element| element.starts_with("<polyline"));
+        let is_curve = |line: &&str| !line.contains("stroke-width=\"1\"");
+        let curves = Vec::from_iter(lines.filter(is_curve).map(|line| line.split("points=").nth(1)));
+        let [time, memory, work, ..] = curves[..] else { panic!("a curve is missing from {page}") };
+        assert!(time == work && memory != work);
+        assert!(page.lines().any(|label| label == "100 sheep") && !page.contains("NaN"));
     }
 }
