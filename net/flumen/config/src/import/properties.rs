@@ -2,7 +2,6 @@
 
 use java_properties::{LineContent, PropertiesIter};
 use std::collections::BTreeMap;
-use std::io::Read;
 
 /// A value, which may be a secret.
 pub(super) struct Property {
@@ -15,10 +14,9 @@ pub(super) type Properties = BTreeMap<String, Property>;
 
 /// The error is the number of a line with an invalid `\u` escape.
 pub(super) fn parse(text: &str) -> Result<Properties, usize> {
-    // Without a line feed, the library drops a last line that ends in a backslash.
-    let input = text.as_bytes().chain(&b"\n"[..]);
+    let input = without_comments(text);
     let mut properties = Properties::new();
-    for entry in PropertiesIter::new_with_encoding(input, encoding_rs::UTF_8) {
+    for entry in PropertiesIter::new_with_encoding(input.as_bytes(), encoding_rs::UTF_8) {
         let entry = entry.map_err(|error| error.line_number().unwrap_or_default())?;
         if let LineContent::KVPair(key, value) = entry.content() {
             let property = Property { value: value.trim().to_owned(), line: entry.line_number() };
@@ -26,4 +24,30 @@ pub(super) fn parse(text: &str) -> Result<Properties, usize> {
         }
     }
     Ok(properties)
+}
+
+/// Unlike Java, the library reads escapes in comments, and so would refuse `# C:\users`. Every line gets a line
+/// feed, without which it drops a last line that ends in a backslash.
+fn without_comments(text: &str) -> String {
+    let mut kept = String::new();
+    let mut is_continued = false;
+    for line in text.lines() {
+        if is_continued || !line.trim_start().starts_with(['#', '!']) {
+            kept += line;
+            is_continued = line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1;
+        }
+        kept.push('\n');
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comment_may_hold_a_windows_path_but_a_continued_value_is_no_comment() {
+        let properties = parse("# log.dirs=C:\\users\\\r\na=1\\\r\n  #2\r\n").unwrap();
+        assert_eq!((properties.len(), &*properties["a"].value, properties["a"].line), (1, "1#2", 2));
+    }
 }
