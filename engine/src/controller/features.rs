@@ -29,14 +29,14 @@ impl<B: IoBackend> Controller<B> {
     }
 
     /// Rejects a level that a node does not support, or is not known to support.
-    fn check_nodes_support(&self, view: &MetadataView, level: Level) -> Result<()> {
+    fn check_nodes_support(&self, view: &MetadataView, level: Level, running: &[NodeId]) -> Result<()> {
         let mut older = Vec::new();
         let mut offline = Vec::new();
         for node in view.nodes().iter().filter(|node| node.id != self.node && node.state != NodeState::Lost) {
             match self.features_of(node.id).filter(|_| !node.offline) {
-                Some(known) if level.is_in(known) => {}
-                Some(_) => older.push(node.id),
-                None => offline.push(node.id),
+                Some(known) if !level.is_in(known) => older.push(node.id),
+                Some(_) if running.contains(&node.id) => {}
+                _ => offline.push(node.id),
             }
         }
         let message = match (&older[..], &offline[..]) {
@@ -66,16 +66,17 @@ impl<B: IoBackend> Controller<B> {
     }
 
     /// Permanently raises the release level to that of a set of features, and waits until this node's shards have
-    /// applied it. A node of 0.1.4 requests single features, and gets all of its level.
+    /// applied it. A node of 0.1.4 requests single features, and gets all of its level. A higher level
+    /// needs all other nodes among `running`.
     ///
     /// # Errors
     /// [`Code::Unsupported`], which names the nodes that prevent it; or as [`Controller::commit`].
-    pub async fn finalize(&self, features: u64) -> Result<()> {
+    pub async fn finalize(&self, features: u64, running: &[NodeId]) -> Result<()> {
         check_known(features)?;
         let level = Level::of(features);
         let view = self.metadata.read(Metadata::view)?;
         if level > view.level() {
-            self.check_nodes_support(&view, level)?;
+            self.check_nodes_support(&view, level, running)?;
         }
         if !level.is_in(view.features()) {
             self.propose(&Command::FinalizeFeatures { features: level.features() }).await?;

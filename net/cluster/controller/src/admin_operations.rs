@@ -1,9 +1,9 @@
 //! Admin operations on the controller. Each is committed to the metadata; the reassignment manager then
 //! carries it out.
 
-use crate::ControllerService;
 use crate::reassignment_log::Initiator;
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
+use crate::{ControllerService, drive_reports};
 use flumen_engine::metadata::{
     Assignment, Command, LeaderPolicy, Metadata, MetadataView, Node, NodeState, Partition, ReplicationFactor,
     ShardAddress, Topic, TopologyChange,
@@ -29,14 +29,15 @@ impl<B: IoBackend> ControllerService<B> {
     pub async fn admin_operation(self: Rc<Self>, operation: AdminOperation) -> Result<ReassignmentProgress> {
         let view = self.latest_metadata()?;
         if !view.is_cluster() {
-            return Err(invalid(
-                "this node is not part of a cluster; start it with --peer, and the other nodes with --join"
-                    .to_owned(),
-            ));
+            let remedy = match operation {
+                AdminOperation::Finalize => "stop it, and run `flumen finalize` on its directory",
+                _ => "start it with --peer, and the other nodes with --join",
+            };
+            return Err(invalid(format!("this node is not part of a cluster; {remedy}")));
         }
         log_operation(&view, &operation);
         match operation {
-            AdminOperation::Finalize => self.controller()?.finalize(Level::NEWEST.features()).await?,
+            AdminOperation::Finalize => self.finalize(Level::NEWEST.features()).await?,
             AdminOperation::Move(raft_group, to) => self
                 .clone()
                 .reassign(Reassign(vec![(raft_group, to)]))
@@ -50,6 +51,18 @@ impl<B: IoBackend> ControllerService<B> {
             }
         }
         self.progress().await
+    }
+
+    /// Raises the release level to that of `features`.
+    pub(crate) async fn finalize(&self, features: u64) -> Result<()> {
+        let view = self.latest_metadata()?;
+        // A node counts as online for seconds after it has stopped, perhaps to return to its earlier release. Only
+        // a response shows that it still runs the release of its last connection.
+        let is_raised = Level::of(features) > view.level();
+        let nodes = view.nodes().iter().filter(|node| is_raised && !node.offline);
+        let reports = drive_reports::collect(&*self.router()?, nodes.map(|node| (node.id, ShardId(0)))).await;
+        let running = Vec::from_iter(reports.into_keys().map(|(node, _)| node));
+        self.controller()?.finalize(features, &running).await
     }
 
     /// Commits a command that changes the nodes or the placement.

@@ -61,7 +61,7 @@ impl<B: IoBackend> ControllerService<B> {
         }
         match &*request.0 {
             // Needs a check of all nodes: one that cannot read the new format would stop.
-            Command::FinalizeFeatures { features } => self.controller()?.finalize(*features).await,
+            Command::FinalizeFeatures { features } => self.finalize(*features).await,
             command @ (Command::Topology(_) | Command::SetNodeState { .. }) => {
                 self.change_topology(command).await
             }

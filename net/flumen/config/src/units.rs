@@ -88,7 +88,9 @@ impl ValueType<u32> for Duration {
 impl ValueType<u64> for Duration {
     const NAME: &'static str = "duration";
     fn parse(text: &str) -> Result<u64, String> {
-        millis(text).ok_or_else(|| invalid_value(text, "a duration, such as 10ms, 30s, 5m, 12h or 7d"))
+        millis(text).ok_or_else(|| {
+            invalid_value(text, "a duration, such as 10ms, 30s, 7d or 1h30m, with the largest unit first")
+        })
     }
     fn literal(value: &u64) -> String {
         quoted(&in_units(*value, &DURATIONS_MS).unwrap_or_else(|| "0ms".to_owned()))

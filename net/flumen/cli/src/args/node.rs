@@ -187,8 +187,7 @@ pub struct QuickstartArgs {
 /// `flumen config`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Prints a complete TOML file, without starting or writing anything. Accepts the flags of `flumen start`. When piped, keys
-that were renamed are printed under their former names, which existing scripts expect.
+Prints a complete TOML file, without starting or writing anything. Accepts the flags of `flumen start`.
 
 Examples:
   flumen config
@@ -285,7 +284,7 @@ pub struct FinalizeArgs {
 #[command(after_help = "\
 Takes the configuration of `flumen start`, with a higher --shards, or with new directories at the end of the list. Without
 --shards, the shard count grows in proportion to the directories. The node must be stopped. In a cluster, partitions move to
-the new shards after the next start. Irreversible: shards cannot be removed, and earlier versions cannot open the directory.
+the new shards after the next start. Irreversible: shards cannot be removed.
 
 Examples:
   flumen expand --data /var/lib/flumen --shards 16

@@ -64,7 +64,7 @@ Example:
     },
     /// Change live settings of a running cluster. They survive restarts, and override files and flags.
     #[command(after_help = "\
-All values change, or none. After the first change, older versions cannot open the data directories.
+All values change, or none.
 
 Examples:
   flumen config set limits.catch_up_bytes_per_second=256MiB

@@ -43,10 +43,12 @@ impl Utf16Converter {
         self.read_converted(buffer)
     }
 
-    /// The library reports invalid input only as U+FFFD, so that character ends the input.
+    /// The library reports invalid input only as U+FFFD, so that character ends the input. So does U+0000, which
+    /// every line of UTF-32 would have, because its mark begins like that of UTF-16.
     fn read_converted(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.input.read(buffer)?;
-        let Some(valid) = buffer[..read].array_windows().position(|bytes| bytes == b"\xef\xbf\xbd") else {
+        let is_invalid = |at: &usize| matches!(buffer[*at..read], [0, ..] | [0xef, 0xbf, 0xbd, ..]);
+        let Some(valid) = (0..read).find(is_invalid) else {
             return Ok(read);
         };
         self.state = State::Invalid;
@@ -66,8 +68,8 @@ impl Read for Utf16Converter {
 }
 
 fn invalid() -> io::Error {
-    let message = "it starts with a UTF-16 byte order mark, but has invalid UTF-16 or the replacement \
-        character U+FFFD; save the file as UTF-8";
+    let message = "it starts with a UTF-16 byte order mark, but is UTF-32, or has invalid UTF-16, \
+        U+0000 or U+FFFD; save the file as UTF-8";
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
@@ -94,6 +96,7 @@ mod tests {
             (b"\xff\xd8\xef\xbf\xbd", b"\xff\xd8\xef\xbf\xbd", true),
             (b"\xff\xfea\0\n\0\0\xd8b\0", b"a\n", false),
             (b"\xff\xfea\0b", b"a", false),
+            (b"\xff\xfe\0\0a\0\0\0\n\0\0\0", b"", false),
         ] {
             for split in 0..=input.len() {
                 assert_eq!(converted(input, split), (output.to_vec(), is_valid), "{input:?} at {split}");

@@ -188,6 +188,16 @@ fn the_level_rises_only_on_request_when_all_nodes_support_it_and_then_excludes_t
         nodes.start(2);
         nodes.wait_ready().await;
         nodes.assert_level(0..4, Level::V0_1_4).await;
+
+        // A node that has only just stopped is not yet marked as offline.
+        let stopped = if nodes.leaders().await.0 == Some(3) { 2 } else { 3 };
+        nodes.kill(stopped);
+        let message = finalize().await.unwrap_err().message;
+        assert!(message.starts_with(&format!("node {} is offline", stopped + 1)), "{message}");
+        nodes.start(stopped);
+        nodes.wait_ready().await;
+        nodes.assert_level(0..4, Level::V0_1_4).await;
+
         assert_eq!((finalize().await, finalize().await), (Ok(()), Ok(())));
         nodes.assert_level(0..4, Level::V0_2_0).await;
         assert!(old.finalize(0).await.is_err(), "its connection has ended");
