@@ -131,7 +131,7 @@ impl<B: IoBackend> Shard<B> {
         let init = Init::fresh(node, directory, shards, level.features(), now);
         controller.commit(&Command::Init(init)).await?;
         // `flumen finalize` raises only the directory's level.
-        controller.finalize(level.features()).await?;
+        controller.finalize(level.features(), &[]).await?;
         coordinator.start();
         Ok(())
     }
