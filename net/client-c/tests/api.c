@@ -103,7 +103,7 @@ static void test_arguments(void) {
 }
 
 static void test_contents(void) {
-    const int64_t time = 4000000000000;
+    const int64_t time = 1700000000000;
     const flumen_message two[] = {{.key = {"", 0}, .headers = headers, .header_count = 2},
                                   {.value = {"", 0}, .headers = headers + 1, .header_count = 1, .timestamp_ms = time}};
     OK(flumen_producer_send_at(producer, topic, 0, 0, two, 2, UINT64_MAX));
