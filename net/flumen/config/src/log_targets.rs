@@ -12,6 +12,7 @@ const CRATES: &[&str] = &[
     "_connection",
     "_controller",
     "_engine",
+    "_fetch",
     "_http",
     "_io",
     "_kafka",

@@ -31,7 +31,7 @@ pub(super) fn parse(text: &str) -> Result<Properties, usize> {
 fn without_comments(text: &str) -> String {
     let mut kept = String::new();
     let mut is_continued = false;
-    for line in text.lines() {
+    for line in text.lines().flat_map(|line| line.split('\r')) {
         if is_continued || !line.trim_start().starts_with(['#', '!']) {
             kept += line;
             is_continued = line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1;
