@@ -6,6 +6,7 @@ use crate::greeting::{GREETING_BYTES, Greeting, Purpose};
 use crate::roster::Identity;
 use bytes::BytesMut;
 use flumen_model::batch::BatchView;
+use flumen_model::node::features::{FEATURES_KNOWN, Level};
 use flumen_model::{NodeId, RaftGroupId, ShardId};
 use flumen_replication::Message;
 use uuid::Uuid;
@@ -17,7 +18,7 @@ const ME: Identity = Identity {
     shards: 2,
     batch_bytes_max: 1 << 20,
     features_needed: 0,
-    features_known: flumen_model::node::features::FEATURES_KNOWN,
+    features_known: FEATURES_KNOWN,
     accepts_loss: false,
 };
 
@@ -61,6 +62,11 @@ pub fn peer_greeting(data: &[u8]) {
     assert!(Greeting::may_begin(data) && greeting.bytes() == &data[..GREETING_BYTES]);
     let Ok(purpose) = greeting.purpose() else { return };
     let mine = Greeting::new(&ME, purpose, [0; 32]);
+    // An older peer would accept this node, so only one side refuses.
+    if !Level::OLDEST.is_in(greeting.identity().features_known) {
+        assert!(mine.negotiate(&greeting).is_err(), "a peer before the oldest level is refused");
+        return;
+    }
     assert_eq!(
         mine.negotiate(&greeting).ok(),
         greeting.negotiate(&mine).ok(),
