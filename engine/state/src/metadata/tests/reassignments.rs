@@ -139,10 +139,10 @@ fn nodes_that_the_others_never_reach_get_no_replica() {
 }
 
 #[test]
-fn topology_changes_need_the_finalized_feature() {
+fn topology_changes_need_their_feature() {
     let mut fixture = Fixture::cluster(3, 1);
     for command in [join(4, 0, 1).into(), TopologyChange::Balance.into(), set(1, NodeState::Leaving)] {
-        assert!(fixture.refused(command).message.contains("finalize"));
+        assert!(fixture.refused(command).message.contains("start it with --peer"));
     }
 }
 
