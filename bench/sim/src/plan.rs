@@ -122,7 +122,13 @@ impl Plan {
         // Some nodes turn the journal bypass off.
         let write_once_bytes_min =
             if self.seed.is_multiple_of(4) { 0 } else { usual.journal_bypass_bytes_min };
-        Limits { journal_bytes: self.journal_bytes, journal_bypass_bytes_min: write_once_bytes_min, ..usual }
+        Limits {
+            journal_bytes: self.journal_bytes,
+            journal_bypass_bytes_min: write_once_bytes_min,
+            // Producers take new ids after failures. The checks for duplicates hold only while none is evicted.
+            producers_per_partition_max: 1_000,
+            ..usual
+        }
     }
 
     /// The largest record that fits into a batch that the node accepts: a journal file must hold two batches.
