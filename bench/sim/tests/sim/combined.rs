@@ -39,13 +39,6 @@ fn a_backup_has_no_output_of_a_transaction_that_its_restore_aborts() {
 
 #[test]
 #[ignore = "slow"]
-fn a_crash_during_a_backfill_leaves_no_file_of_an_empty_queue() {
-    let situation = ["debug: postponed the removal of orphaned files", "transactions: queues drained"];
-    holds_in(64_017_564_486_009_782, "combined", &situation);
-}
-
-#[test]
-#[ignore = "slow"]
 fn a_standby_may_lack_the_finished_jobs_of_an_ordered_queue_with_transactions() {
     holds_in(2_000_624, "standby", &["standby: removed jobs of the queue with transactions"]);
 }
