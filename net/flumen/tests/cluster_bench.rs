@@ -74,7 +74,7 @@ fn an_ack_of_three_nodes_waits_for_two_disks_and_not_for_a_slow_third() {
         let part = parts.iter().find(|part| part["name"] == name).expect(&printed);
         part["figures"]["p50_us"].as_f64().unwrap()
     };
-    for part in ["replicated_floor", "replicated", "leader_killed"] {
+    for part in ["replicated_baseline", "replicated", "leader_killed"] {
         assert!(p50_us(part) > 0.0, "{part}: {printed}");
     }
     // The slow follower takes 20 ms longer for each write.
