@@ -39,6 +39,8 @@ fn many_watchers_are_notified_in_steps_and_another_one_comes_last_each_time() {
         let topic = cluster.create_topic("prices", 1).await;
         let leader = cluster.network.shard(cluster.leader(&topic, 0).await).unwrap();
         let partition = leader.partition(topic.partitions[0].raft_group).unwrap();
+        // The new leader's own first entries notify the watchers too, which would shift the rotation.
+        leader.backend().sleep(std::time::Duration::from_secs(1)).await;
         let recorder = Rc::<Recorder>::default();
         let _watches = Vec::from_iter((0..WATCHERS).map(|key| partition.watch(recorder.clone(), key)));
         let mut last = BTreeSet::new();
