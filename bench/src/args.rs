@@ -212,6 +212,7 @@ Examples:
 
 /// The options of `bench capacity`.
 #[derive(Args, Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Default))]
 pub struct CapacityArgs {
     /// Stop after writing this much, before replication. The benchmark's own node gets at most half of the
     /// free disk space.
@@ -229,6 +230,13 @@ pub struct CapacityArgs {
     /// Replication factor of the topics. Default: the broker's.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     pub replicas: Option<i16>,
+    /// Skip the open loops at 25, 50, 75 and 90 % of each load's highest rate.
+    #[arg(long)]
+    pub no_steps: bool,
+    /// Run each load only in an open loop at this many requests per second, to compare the latencies of two
+    /// brokers at the same rate.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub rate: Option<u32>,
 }
 
 fn volume(text: &str) -> Result<u64, &'static str> {
@@ -320,6 +328,7 @@ mod tests {
             "baseline --cpus a",
             "capacity --max-bytes 10",
             "capacity --record-bytes 7",
+            "capacity --rate 0",
             "fly",
         ] {
             assert!(parse(line).is_err(), "{line}");

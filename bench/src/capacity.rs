@@ -104,7 +104,7 @@ pub(crate) fn run(
     let subject = Subject::open(common, args, launchers, pins)?;
     let mut topics = Topics::new(&subject.address, args.replicas);
     announce(&subject, &topics, &loads);
-    let measured = measure(common, &subject, pins, &loads, &mut topics, &interrupt);
+    let measured = measure(common, args, &subject, pins, &loads, &mut topics, &interrupt);
     // The topics of the benchmark's own node go with its directory.
     let deleted = if subject.own.is_some() { Ok(()) } else { topics.delete_all() };
     drop(subject);
@@ -134,6 +134,7 @@ fn announce(subject: &Subject, topics: &Topics, loads: &[Load]) {
 
 fn measure(
     common: &Common,
+    args: &CapacityArgs,
     subject: &Subject,
     pins: Pins,
     loads: &[Load],
@@ -149,6 +150,7 @@ fn measure(
     }
     let runner = Runner {
         common,
+        args,
         topics,
         interrupt,
         watch: Watch { device: subject.own.as_ref().map(|_| machine.device.clone()) },

@@ -102,13 +102,7 @@ mod tests {
 
     #[test]
     fn larger_records_shrink_a_batch_unless_the_user_has_sized_it() {
-        let mut args = CapacityArgs {
-            max_bytes: 1,
-            partitions: None,
-            record_bytes: None,
-            batch_records: None,
-            replicas: None,
-        };
+        let mut args = CapacityArgs::default();
         assert_eq!(resized(LOADS[3], &args).unwrap().records, 1000);
         args.record_bytes = Some(100_000);
         assert_eq!(resized(LOADS[3], &args).unwrap().records, 10);

@@ -8,7 +8,7 @@ use super::produce::Producers;
 use super::read::Consumers;
 use super::results::{PartInfo, Results, Run};
 use super::topics::Topics;
-use crate::args::Common;
+use crate::args::{CapacityArgs, Common};
 use crate::error::failed;
 use crate::measure::Watch;
 use crate::report::document::RateStep;
@@ -26,6 +26,7 @@ const PACED_RATES: [u32; 2] = [1000, 5000];
 /// Runs the loads on the calling thread.
 pub(super) struct Runner<'a> {
     pub(super) common: &'a Common,
+    pub(super) args: &'a CapacityArgs,
     pub(super) topics: &'a Topics,
     pub(super) interrupt: &'a Interrupt,
     pub(super) watch: Watch,
@@ -37,11 +38,13 @@ pub(super) struct Runner<'a> {
 
 impl Runner<'_> {
     pub(super) fn run(mut self, loads: &[Load]) -> Result<(Results, Volume)> {
-        let parts: Vec<PartInfo> = loads.iter().flat_map(round_parts).collect();
+        let parts: Vec<PartInfo> = loads.iter().flat_map(|load| round_parts(load, self.args.rate)).collect();
+        let percents: &[u32] = if self.args.no_steps || self.args.rate.is_some() { &[] } else { &STEPS };
         let stepped = || loads.iter().filter(|load| load.name != PACED);
         let rounds = usize::from(self.common.rounds);
         let in_rounds = rounds * parts.len();
-        let progress = Progress::new(in_rounds + stepped().count() * STEPS.len(), 1, self.common.json_only);
+        let progress =
+            Progress::new(in_rounds + stepped().count() * percents.len(), 1, self.common.json_only);
         for round in 0..rounds {
             let before = self.volume.used();
             for (at, part) in parts.iter().enumerate() {
@@ -49,7 +52,7 @@ impl Runner<'_> {
                 self.measure(part)?;
             }
             // Another round must leave enough of the volume for the steps.
-            let needed = (self.volume.used() - before) * u64::from(100 + STEPS.iter().sum::<u32>()) / 100;
+            let needed = (self.volume.used() - before) * u64::from(100 + percents.iter().sum::<u32>()) / 100;
             if round + 1 < rounds && (self.volume.is_exhausted() || needed > self.volume.left()) {
                 let done = round + 1;
                 self.results.note(format!(
@@ -58,7 +61,7 @@ impl Runner<'_> {
                 break;
             }
         }
-        let steps = stepped().flat_map(|load| STEPS.map(|percent| (load, percent)));
+        let steps = stepped().flat_map(|load| percents.iter().map(move |percent| (load, *percent)));
         for (done, (load, percent)) in (in_rounds..).zip(steps) {
             let Some(capacity) = self.results.records_per_s(load.name) else { continue };
             let part = step(load, capacity, percent);
@@ -89,7 +92,7 @@ impl Runner<'_> {
             self.results.cut_short(&part.name);
         }
         self.results.add(part, produced);
-        if part.name == LARGE && self.common.wants(&[READ]) {
+        if load.name == LARGE && part.step.is_none() && self.common.wants(&[READ]) {
             let about = format!("the records of {LARGE}, 1 MiB a fetch, each compared with what was sent");
             self.results.add(&PartInfo { name: READ.to_owned(), about, ..part.clone() }, read);
         }
@@ -108,8 +111,8 @@ fn accounted<T>(watch: &Watch, pids: &[u32], work: impl FnOnce() -> Result<(Tall
     Ok((Run { sample, throttled, client_cpu }, rest))
 }
 
-/// What a load runs in each round.
-fn round_parts(load: &Load) -> Vec<PartInfo> {
+/// What a load runs in each round. `rate` is the user's, in requests per second.
+fn round_parts(load: &Load, rate: Option<u32>) -> Vec<PartInfo> {
     let part = |name, how: String, pace| PartInfo {
         name,
         about: format!("{}, {how}", load.about()),
@@ -117,21 +120,18 @@ fn round_parts(load: &Load) -> Vec<PartInfo> {
         pace,
         step: None,
     };
-    if load.name == PACED {
-        let paced = |rate| {
-            part(
-                format!("{PACED}_{rate}"),
-                format!("{rate} requests/s, polling"),
-                Pace::Open(f64::from(rate)),
-            )
-        };
-        return PACED_RATES.map(paced).into();
+    let open = |rate: u32| {
+        let how = format!("{rate} requests/s{}", if load.name == PACED { ", polling" } else { "" });
+        part(format!("{}_{rate}", load.name), how, Pace::Open(f64::from(rate)))
+    };
+    match rate {
+        Some(rate) => vec![open(rate)],
+        None if load.name == PACED => PACED_RATES.map(open).into(),
+        None => {
+            let how = format!("{} in flight each", load.in_flight);
+            vec![part(load.name.to_owned(), how, Pace::Closed(load.in_flight))]
+        }
     }
-    vec![part(
-        load.name.to_owned(),
-        format!("{} in flight each", load.in_flight),
-        Pace::Closed(load.in_flight),
-    )]
 }
 
 /// A load in an open loop, at a share of its capacity in records per second.
