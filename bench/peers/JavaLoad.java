@@ -18,7 +18,7 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * The load of bench/peers/openmessaging: Kafka's Java client with its defaults, and records of 1 KiB. One JVM runs all loads, so
+ * The load of `measure openmessaging`: Kafka's Java client with its defaults, and records of 1 KiB. One JVM runs all loads, so
  * that it stays warm. Each input line has the fields of this record, and gets a line of JSON with lists of results.
  *
  * @param stored the records that the topic already has

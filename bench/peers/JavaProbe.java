@@ -1,20 +1,15 @@
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.List;
 import java.util.Properties;
 import java.util.Scanner;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.locks.LockSupport;
-import java.util.stream.IntStream;
-import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
-import org.apache.kafka.common.TopicPartition;
-import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** The subcommands `probe` and `follow` of load.c, with Kafka's Java client. */
+/** The subcommand `probe` of load.c, with Kafka's Java client. */
 public record JavaProbe(Properties settings, String topic, int partitions) {
     private static final long SECOND = 1_000_000_000L;
 
@@ -26,12 +21,11 @@ public record JavaProbe(Properties settings, String topic, int partitions) {
                 settings.load(reader);
             }
         }
-        var client = new JavaProbe(settings, arguments[2], Integer.parseInt(arguments[3]));
-        switch (arguments[1]) {
-            case "probe" -> client.probe(new byte[Integer.parseInt(arguments[4])], Integer.parseInt(arguments[5]));
-            case "follow" -> client.follow();
-            default -> throw new IllegalArgumentException("unknown subcommand " + arguments[1] + "; use probe or follow");
+        if (!arguments[1].equals("probe")) {
+            throw new IllegalArgumentException("unknown subcommand " + arguments[1] + "; use probe");
         }
+        var client = new JavaProbe(settings, arguments[2], Integer.parseInt(arguments[3]));
+        client.probe(new byte[Integer.parseInt(arguments[4])], Integer.parseInt(arguments[5]));
     }
 
     /** Produces until standard input closes. Then it prints each record's due time and latency, in nanoseconds. */
@@ -59,18 +53,5 @@ public record JavaProbe(Properties settings, String topic, int partitions) {
             }
         }
         System.out.println(samples);
-    }
-
-    /** Consumes from the start, until it is killed. */
-    private void follow() {
-        settings.put("group.id", topic);
-        try (var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
-            consumer.assign(IntStream.range(0, partitions).mapToObj(number -> new TopicPartition(topic, number)).toList());
-            consumer.seekToBeginning(consumer.assignment());
-            System.out.println("begin");
-            while (true) {
-                consumer.poll(Duration.ofSeconds(1));
-            }
-        }
     }
 }

@@ -41,14 +41,5 @@ def sampling(*command: object) -> Iterator[Samples]:
     samples.extend((due / 1e9, latency / 1e6) for due, latency in json.loads(output))
 
 
-def windows(samples: Samples, start: float, end: float, seconds: float) -> list[list[float]]:
-    """The sorted latencies of each whole window between two times."""
-    found: list[list[float]] = [[] for _ in range(int((end - start) / seconds))]
-    for due, latency in samples:
-        if 0 <= (number := (due - start) // seconds) < len(found):
-            found[int(number)].append(latency)
-    return [sorted(window) for window in found]
-
-
 def quantile(ordered: list[float], share: float) -> float:
     return ordered[min(int(len(ordered) * share), len(ordered) - 1)]

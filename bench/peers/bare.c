@@ -1,6 +1,7 @@
 /*
- * The least that a broker can do for librdkafka: what the loads of `run` show against it is the cost of client, kernel and
- * disk, which no broker can save. It is an instrument and no broker: one thread, one topic at a time, nothing checked.
+ * The least that a broker can do for librdkafka and `flumen bench capacity`: what their loads show against it is the cost of
+ * client, kernel and disk, which no broker can save. It is an instrument and no broker: one thread, one topic at a time,
+ * nothing checked.
  *
  * Appends that come together are one durable write over written blocks, and are answered after it. Fetches are served by
  * sendfile from memory. Each member of a group is told that it has one partition, and never hears of the others.
@@ -32,11 +33,11 @@ enum {
     DELETE_TOPICS = 20,
 };
 
-/* Key, lowest and highest version: the oldest with which librdkafka has batches and groups. It asks for the highest. */
+/* Key, lowest and highest version: the oldest that both clients can use. They ask for the highest. */
 static const int VERSIONS[][3] = {
-    {PRODUCE, 0, 3}, {FETCH, 0, 4}, {LIST_OFFSETS, 0, 1}, {METADATA, 0, 1}, {OFFSET_COMMIT, 0, 2}, {OFFSET_FETCH, 0, 1},
+    {PRODUCE, 0, 3}, {FETCH, 0, 10}, {LIST_OFFSETS, 0, 1}, {METADATA, 0, 4}, {OFFSET_COMMIT, 0, 2}, {OFFSET_FETCH, 0, 1},
     {FIND_COORDINATOR, 0, 0}, {JOIN_GROUP, 0, 0}, {HEARTBEAT, 0, 0}, {LEAVE_GROUP, 0, 0}, {SYNC_GROUP, 0, 0},
-    {API_VERSIONS, 0, 3}, {CREATE_TOPICS, 0, 0}, {DELETE_TOPICS, 0, 0},
+    {API_VERSIONS, 0, 3}, {CREATE_TOPICS, 0, 4}, {DELETE_TOPICS, 0, 1},
 };
 
 typedef struct { char *bytes; size_t len, room; } Buffer;
@@ -149,13 +150,10 @@ static void produce(void) {
         if (gathered_bytes + bytes > WRITE_BYTES_MAX) write_gathered();
         memcpy(gathered + gathered_bytes, at, bytes);
         gathered_bytes += bytes;
-        /* Only bulk is read back. */
-        if (number_at(at + BATCH_RECORDS_AT, 4) > 1 || partition->count) {
-            partition->batches = realloc(partition->batches, (partition->count + 1) * sizeof(Batch));
-            if (!partition->batches || pwrite(memory, at, bytes, memory_bytes) != (ssize_t)bytes) err(1, "no memory");
-            partition->batches[partition->count++] = (Batch){partition->end_offset, memory_bytes, bytes};
-            memory_bytes += bytes;
-        }
+        partition->batches = realloc(partition->batches, (partition->count + 1) * sizeof(Batch));
+        if (!partition->batches || pwrite(memory, at, bytes, memory_bytes) != (ssize_t)bytes) err(1, "no memory");
+        partition->batches[partition->count++] = (Batch){partition->end_offset, memory_bytes, bytes};
+        memory_bytes += bytes;
         at += bytes;
     }
     put(4, 0);
@@ -166,18 +164,20 @@ static void fetch(Connection *from, size_t length_at) {
     static struct { size_t head_end; Batch *first, *end; } parts[PARTITIONS_MAX];
     take(4);
     int wait_ms = take(4);
-    take(4), take(4), take(1), put(4, 0);
+    take(4), take(4), take(1), take(8), put(4, 0), put(2, 0), put(4, 0);
     int count = echo_topic();
     size_t records_bytes = 0;
     for (int part = 0; part < count; part++) {
         Partition *partition = echo_partition();
+        take(4);
         int64_t offset = take(8);
+        take(8);
         size_t bytes_max = take(4), bytes = 0;
         Batch *batch = partition->batches, *last = batch + partition->count;
         while (batch < last && batch->end_offset <= offset) batch++;
         parts[part].first = batch;
         while (batch < last && (!bytes || bytes + batch->bytes <= bytes_max)) bytes += batch++->bytes;
-        put(2, 0), put(8, partition->end_offset), put(8, partition->end_offset), put(4, 0), put(4, bytes);
+        put(2, 0), put(8, partition->end_offset), put(8, partition->end_offset), put(8, 0), put(4, 0), put(4, bytes);
         parts[part].end = batch, parts[part].head_end = out->len, records_bytes += bytes;
     }
     set_number(out->bytes + length_at, 4, out->len - length_at - 4 + records_bytes);
@@ -198,7 +198,7 @@ static void metadata(void) {
     int asked = take(4);
     const char *name = asked > 0 ? take_text() : topic;
     int count = strcmp(name, topic) ? 0 : partition_count;
-    put(4, 1), put(4, 1), put_text("127.0.0.1"), put(4, port), put(2, -1), put(4, 1);
+    put(4, 0), put(4, 1), put(4, 1), put_text("127.0.0.1"), put(4, port), put(2, -1), put(2, -1), put(4, 1);
     put(4, asked && *name);
     if (!asked || !*name) return;
     put(2, count ? 0 : UNKNOWN_TOPIC), put_text(name), put(1, 0), put(4, count);
@@ -211,13 +211,15 @@ static void replace_topic(bool creates) {
     partition_count = creates ? take(4) : 0;
     for (Partition *one = partitions; one < partitions + PARTITIONS_MAX; one++) free(one->batches), *one = (Partition){0};
     if (ftruncate(memory, memory_bytes = 0)) err(1, "cannot free memory");
-    put(4, 1), put_text(topic), put(2, 0);
+    put(4, 0), put(4, 1), put_text(topic), put(2, 0);
+    if (creates) put(2, -1);
 }
 
 static void answer(Connection *from) {
     int key = take(2), count = sizeof VERSIONS / sizeof *VERSIONS;
     size_t length_at = out->len;
-    take(2), put(4, 0), put(4, take(4)), take_text();
+    bool is_flexible = take(2) >= 3;
+    put(4, 0), put(4, take(4)), take_text();
     switch (key) {
     case FETCH: fetch(from, length_at); return;
     case PRODUCE: produce(); break;
@@ -243,9 +245,13 @@ static void answer(Connection *from) {
         for (count = echo_topic(); count--;) echo_partition(), take(8), put(2, 0), put(8, -1), put(8, 0);
         break;
     case API_VERSIONS:
-        put(2, 0), put(1, count + 1);
-        for (int api = 0; api < count; api++) put(2, VERSIONS[api][0]), put(2, VERSIONS[api][1]), put(2, VERSIONS[api][2]), put(1, 0);
-        put(4, 0), put(1, 0);
+        /* librdkafka asks with version 3, whose tags are empty here, and `flumen bench capacity` with version 0. */
+        put(2, 0), is_flexible ? put(1, count + 1) : put(4, count);
+        for (int api = 0; api < count; api++) {
+            put(2, VERSIONS[api][0]), put(2, VERSIONS[api][1]), put(2, VERSIONS[api][2]);
+            if (is_flexible) put(1, 0);
+        }
+        if (is_flexible) put(4, 0), put(1, 0);
         break;
     default: errx(1, "no load asks for API %d", key);
     }

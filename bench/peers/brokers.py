@@ -159,27 +159,8 @@ class Nats(Brokers):
         wait_for(self.processes[0], port, output.name)
 
 
-class Iggy(Brokers):
-    """One server of Apache Iggy. As it comes it acks from its own memory, and writes when 1,024 records or 1 MiB have
-    gathered; `enforce_fsync` flushes only those writes, so with `syncs` it also writes for every request."""
-
-    def start(self, binary: str, directory: str, syncs: bool) -> None:
-        [port] = free_ports(1)
-        self.address = f"127.0.0.1:{port}"
-        os.makedirs(directory)
-        settings = {"SYSTEM_PATH": f"{directory}/data", "SYSTEM_LOGGING_LEVEL": "warn", "TCP_ADDRESS": self.address}
-        settings |= {"ROOT_USERNAME": "peers", "ROOT_PASSWORD": "peers"}
-        settings |= {f"{transport}_ENABLED": "false" for transport in ("HTTP", "QUIC", "WEBSOCKET")}
-        if syncs:
-            settings |= {"SYSTEM_PARTITION_ENFORCE_FSYNC": "true", "SYSTEM_PARTITION_MESSAGES_REQUIRED_TO_SAVE": "1"}
-        environment = {f"IGGY_{name}": value for name, value in settings.items()}
-        with open(f"{directory}/output", "w") as output:
-            self.processes.append(subprocess.Popen([binary], cwd=directory, env=environment, stdout=output, stderr=output))
-        wait_for(self.processes[0], port, output.name)
-
-
 class Bare(Brokers):
-    """No broker: the least that answers librdkafka, with a durable write before each ack."""
+    """No broker: the least that answers a Kafka client, with a durable write before each ack."""
 
     def start(self, binary: str, directory: str) -> None:
         [port] = free_ports(1)

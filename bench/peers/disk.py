@@ -1,4 +1,4 @@
-"""A slower disk for the brokers: a cgroup of their own, with a limit on what they write to the data's device."""
+"""The device under the brokers' data: its count of flushes, and a cgroup that limits what the brokers write to it."""
 
 import contextlib
 import os
@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+FLUSHES_FIELD = 15
 ESCAPES = (
     "cgroup v1: it holds direct writes and what a broker flushes itself; the kernel's writeback of the page cache"
     " escapes it, so the columns without a flush are not limited"
@@ -58,10 +59,15 @@ def hierarchy() -> tuple[Path, bool]:
     raise SystemExit("--disk-mbps needs the controller io: echo +io > /sys/fs/cgroup/cgroup.subtree_control")
 
 
+def flushes(directory: str) -> int:
+    """The cache flushes that the disk has completed, for all processes. The kernel sends none to a drive without a volatile cache."""
+    return int(Path(f"/sys/dev/block/{disk_of(directory)}/stat").read_text().split()[FLUSHES_FIELD])
+
+
 def disk_of(directory: str) -> str:
     """MAJOR:MINOR of the whole disk: a partition takes no limit."""
     number = os.stat(directory).st_dev
     device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
     if not device.exists():
-        raise SystemExit(f"--disk-mbps finds no block device under {directory}: set CARGO_TARGET_DIR to a folder on ext4 or XFS")
+        raise SystemExit(f"found no block device under {directory}: set CARGO_TARGET_DIR to a folder on ext4 or XFS")
     return ((device.parent if (device / "partition").exists() else device) / "dev").read_text().strip()

@@ -77,23 +77,6 @@ static void apply_settings_file(rd_kafka_conf_t *settings) {
     fclose(file);
 }
 
-/* What each response is delayed by, like one from a distant broker. */
-static long response_delay_ms;
-
-static rd_kafka_resp_err_t delay_response(rd_kafka_t *client, int socket, const char *broker, int32_t broker_id, int16_t api,
-                                          int16_t version, int32_t correlation_id, size_t bytes, int64_t round_trip,
-                                          rd_kafka_resp_err_t error, void *unused) {
-    (void)client, (void)socket, (void)broker, (void)broker_id, (void)api, (void)version, (void)correlation_id;
-    (void)bytes, (void)round_trip, (void)error, (void)unused;
-    usleep(response_delay_ms * 1000);
-    return RD_KAFKA_RESP_ERR_NO_ERROR;
-}
-
-static rd_kafka_resp_err_t add_delay(rd_kafka_t *client, const rd_kafka_conf_t *settings, void *unused, char *error, size_t size) {
-    (void)settings, (void)unused, (void)error, (void)size;
-    return rd_kafka_interceptor_add_on_response_received(client, "delay", delay_response, NULL);
-}
-
 /* A client with librdkafka's defaults but for the given names and values, which end with NULL. */
 static rd_kafka_t *client(rd_kafka_type_t type, const char *address, ...) {
     char error[512];
@@ -108,7 +91,6 @@ static rd_kafka_t *client(rd_kafka_type_t type, const char *address, ...) {
         value = name ? va_arg(changed, const char *) : NULL;
     }
     if (type == RD_KAFKA_PRODUCER) rd_kafka_conf_set_dr_msg_cb(settings, on_delivery);
-    if (response_delay_ms) rd_kafka_conf_interceptor_add_on_new(settings, "delay", add_delay, NULL);
     rd_kafka_t *made = rd_kafka_new(type, settings, error, sizeof error);
     if (!made) die("%s", error);
     return made;
@@ -237,11 +219,8 @@ static void bulk(const char *address, const char *name, size_t bytes, int second
 }
 
 /* All that bulk wrote. The time begins with the first records. */
-static void read_back(const char *address, const char *name, int partitions, long records, long delay_ms) {
-    response_delay_ms = delay_ms;
-    /* One large response fills the default queue, and the client would then stop fetching for a second. */
-    rd_kafka_t *consumer = client(RD_KAFKA_CONSUMER, address, "group.id", "reader",
-                                  delay_ms ? "queued.max.messages.kbytes" : NULL, "1000000", "queued.min.messages", "1000000", NULL);
+static void read_back(const char *address, const char *name, int partitions, long records) {
+    rd_kafka_t *consumer = client(RD_KAFKA_CONSUMER, address, "group.id", "reader", NULL);
     rd_kafka_topic_partition_list_t *places = rd_kafka_topic_partition_list_new(partitions);
     for (int at = 0; at < partitions; at++) rd_kafka_topic_partition_list_add(places, name, at)->offset = 0;
     rd_kafka_poll_set_consumer(consumer);
@@ -410,79 +389,6 @@ static void idle(const char *address, const char *name, int groups, int members,
     printf("{\"records\": 0, \"seconds\": %d}\n", seconds);
 }
 
-/* Replaces all settings of a topic by these NAME=VALUE words. */
-static void configure(const char *address, const char *name, char **settings) {
-    rd_kafka_t *admin = client(RD_KAFKA_PRODUCER, address, NULL);
-    rd_kafka_queue_t *responses = rd_kafka_queue_new(admin);
-    rd_kafka_ConfigResource_t *topic = rd_kafka_ConfigResource_new(RD_KAFKA_RESOURCE_TOPIC, name);
-    for (; *settings; settings++) {
-        const char *key = strsep(settings, "=");
-        if (!*settings || rd_kafka_ConfigResource_set_config(topic, key, *settings)) die("%s: give NAME=VALUE", key);
-    }
-    rd_kafka_AlterConfigs(admin, &topic, 1, NULL, responses);
-    rd_kafka_event_t *response = rd_kafka_queue_poll(responses, PATIENCE_SECONDS * 1000);
-    if (!response) die("%s: no response", name);
-    if (rd_kafka_event_error(response)) die("%s: %s", name, rd_kafka_event_error_string(response));
-    size_t count;
-    const rd_kafka_ConfigResource_t *result =
-        rd_kafka_AlterConfigs_result_resources(rd_kafka_event_AlterConfigs_result(response), &count)[0];
-    if (rd_kafka_ConfigResource_error(result)) die("%s: %s", name, rd_kafka_ConfigResource_error_string(result));
-}
-
-/* Random words from a small vocabulary, which compress about as well as JSON. */
-static char *random_text(size_t bytes) {
-    enum { WORD_BYTES = 16, WORDS = 256 };
-    char *text = malloc(bytes);
-    for (size_t at = 0; at + WORD_BYTES <= bytes; at += WORD_BYTES)
-        memcpy(text + at, record + random() % WORDS * WORD_BYTES, WORD_BYTES);
-    return text;
-}
-
-/*
- * To partition 0: each key once, then random keys. One more key follows, stamped half an hour ahead: with a shorter
- * segment.ms it makes Kafka roll the active segment, which Kafka never cleans.
- */
-static void keyed(const char *address, const char *name, long keys, long records, size_t bytes, const char *codec) {
-    enum { KEY_BYTES = 16, TEXT_BYTES = 16 << 20, AHEAD_SECONDS = 1800 };
-    rd_kafka_t *producer = client(RD_KAFKA_PRODUCER, address, "compression.type", codec, NULL);
-    rd_kafka_topic_t *topic = rd_kafka_topic_new(producer, name, NULL);
-    char *text = random_text(TEXT_BYTES), key[32];
-    begin();
-    for (long at = 0; at < records; at++) {
-        snprintf(key, sizeof key, "key-%012ld", at < keys ? at : random() % keys);
-        char *value = text + random() % (TEXT_BYTES - bytes);
-        while (rd_kafka_produce(topic, 0, 0, value, bytes, key, KEY_BYTES, NULL)) {
-            if (rd_kafka_last_error() != RD_KAFKA_RESP_ERR__QUEUE_FULL)
-                die("refused: %s", rd_kafka_err2str(rd_kafka_last_error()));
-            rd_kafka_poll(producer, 1);
-        }
-    }
-    rd_kafka_flush(producer, PATIENCE_SECONDS * 1000);
-    rd_kafka_producev(producer, RD_KAFKA_V_RKT(topic), RD_KAFKA_V_PARTITION(0), RD_KAFKA_V_KEY("end", 3),
-                      RD_KAFKA_V_VALUE(text, 1), RD_KAFKA_V_TIMESTAMP((time(NULL) + AHEAD_SECONDS) * 1000), RD_KAFKA_V_END);
-    rd_kafka_flush(producer, PATIENCE_SECONDS * 1000);
-    if (delivered != records + 1) die("%ld of %ld records were acked", delivered, records + 1);
-    printf("{\"bytes\": %zu}\n", records * (KEY_BYTES + bytes));
-}
-
-/* The records that partition 0 holds. */
-static void count_records(const char *address, const char *name) {
-    rd_kafka_t *consumer = client(RD_KAFKA_CONSUMER, address, "enable.partition.eof", "true", "fetch.wait.max.ms", "10",
-                                  "queued.min.messages", "10000000", "queued.max.messages.kbytes", "1000000", NULL);
-    rd_kafka_topic_t *topic = rd_kafka_topic_new(consumer, name, NULL);
-    rd_kafka_consume_start(topic, 0, RD_KAFKA_OFFSET_BEGINNING);
-    begin();
-    long count = 0;
-    for (;; count++) {
-        rd_kafka_message_t *message = rd_kafka_consume(topic, 0, PATIENCE_SECONDS * 1000);
-        if (!message) die("%s: no end after %ld records", name, count);
-        if (message->err == RD_KAFKA_RESP_ERR__PARTITION_EOF) break;
-        if (message->err) die("%s", rd_kafka_message_errstr(message));
-        rd_kafka_message_destroy(message);
-    }
-    printf("{\"records\": %ld}\n", count);
-}
-
 /* Like open_loop, but until standard input closes. Prints each record's due time on CLOCK_MONOTONIC and its latency, in ns. */
 static void probe(const char *address, const char *name, int partitions, size_t bytes, int rate) {
     enum { SECONDS_MAX = 7200 };
@@ -512,39 +418,6 @@ static void probe(const char *address, const char *name, int partitions, size_t 
     puts("]");
 }
 
-/* Overwrites random keys at a steady rate, until it is killed. */
-static void update(const char *address, const char *name, long keys, size_t bytes, int rate) {
-    rd_kafka_t *producer = client(RD_KAFKA_PRODUCER, address, "linger.ms", "20", NULL);
-    rd_kafka_topic_t *topic = rd_kafka_topic_new(producer, name, NULL);
-    begin();
-    for (int64_t began = now(), count = 0; !failed; count++) {
-        long key = random() % keys;
-        if (rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, 0, record, bytes, &key, sizeof key, NULL))
-            die("failed to produce: %s", rd_kafka_err2str(rd_kafka_last_error()));
-        while (now() < began + count * SECOND / rate) rd_kafka_poll(producer, 10);
-    }
-    die("%s: a record failed", name);
-}
-
-/* Consumes from the start, until it is killed. It starts again after each `lap` records, unless that is 0. */
-static void follow(const char *address, const char *name, int partitions, long lap) {
-    rd_kafka_t *consumer = client(RD_KAFKA_CONSUMER, address, "group.id", name, "auto.offset.reset", "error", NULL);
-    rd_kafka_topic_partition_list_t *starts = rd_kafka_topic_partition_list_new(partitions);
-    for (int at = 0; at < partitions; at++)
-        rd_kafka_topic_partition_list_add(starts, name, at)->offset = RD_KAFKA_OFFSET_BEGINNING;
-    rd_kafka_poll_set_consumer(consumer);
-    begin();
-    for (;;) {
-        rd_kafka_assign(consumer, starts);
-        for (long count = 0; !lap || count < lap; count++) {
-            rd_kafka_message_t *message = rd_kafka_consumer_poll(consumer, PATIENCE_SECONDS * 1000);
-            if (!message) die("%s: no record for %d s", name, PATIENCE_SECONDS);
-            if (message->err) die("%s: %s", name, rd_kafka_message_errstr(message));
-            rd_kafka_message_destroy(message);
-        }
-    }
-}
-
 int main(int count, char **words) {
     if (count < 4) {
         printf("librdkafka %s\n", rd_kafka_version_str());
@@ -560,18 +433,13 @@ int main(int count, char **words) {
     else if (!strcmp(verb, "delete")) drop(address, topic);
     else if (!strcmp(verb, "single")) single(address, topic, number[0], number[1]);
     else if (!strcmp(verb, "bulk")) bulk(address, topic, number[0], number[1], number[2]);
-    else if (!strcmp(verb, "read")) read_back(address, topic, number[0], number[1], number[2]);
+    else if (!strcmp(verb, "read")) read_back(address, topic, number[0], number[1]);
     else if (!strcmp(verb, "open")) open_loop(address, topic, number[0], number[1], number[2], number[3]);
     else if (!strcmp(verb, "feed")) feed(address, topic, number[0], number[1], number[2], number[3]);
     else if (!strcmp(verb, "fleet")) fleet(address, topic, number[0], number[1], number[2], number[3]);
     else if (!strcmp(verb, "idle")) idle(address, topic, number[0], number[1], number[2]);
-    else if (!strcmp(verb, "configure")) configure(address, topic, words + 4);
-    else if (!strcmp(verb, "keyed") && count == 8) keyed(address, topic, number[0], number[1], number[2], words[7]);
-    else if (!strcmp(verb, "count")) count_records(address, topic);
     else if (!strcmp(verb, "probe")) probe(address, topic, number[0], number[1], number[2]);
-    else if (!strcmp(verb, "update")) update(address, topic, number[0], number[1], number[2]);
-    else if (!strcmp(verb, "follow")) follow(address, topic, number[0], number[1]);
-    else die("use: load ADDRESS create|delete|single|bulk|read|open|feed|fleet|idle|configure|keyed|count|probe|update|follow TOPIC [ARGUMENT...]");
+    else die("use: load ADDRESS create|delete|single|bulk|read|open|feed|fleet|idle|probe TOPIC [ARGUMENT...]");
     /* What the client still holds goes with the process. */
     fflush(stdout);
     _Exit(0);

@@ -7,13 +7,11 @@ import os
 import subprocess
 import time
 from argparse import Namespace
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
-from pathlib import Path
 from typing import NamedTuple
 
-from background import running
-from brokers import TARGET, Bare, Brokers, Flumen, Kafka
+from brokers import TARGET, Bare, Brokers, Flumen
 from disk import Limit
 from table import Figure
 
@@ -21,8 +19,7 @@ RECORD_BYTES = 256
 IDLE_SECONDS = 15
 # Each client has four or five threads, so larger crowds would measure the client machine.
 SUBSCRIBERS, FEED_RATE, DEVICES, CROWD_SECONDS = 1000, 5, 2000, 10
-# Longer than Kafka's controller waits for a broker, 9 s; and what one needs to be back.
-DEAD_SECONDS, RETURN_SECONDS = 14, 12
+SETTLE_SECONDS_MAX = 30
 # `flumen bench baseline` measures two baselines, each for this long.
 FLOOR_SECONDS = 0.5
 
@@ -36,7 +33,6 @@ class Load:
 
     def __init__(self, program: list[str], broker: Brokers, nodes: int, limit: Limit | None) -> None:
         self.program, self.broker, self.nodes, self.limit = program, broker, nodes, limit
-        self.speaks_kafka = isinstance(broker, Kafka | Bare | Flumen)
 
     def __call__(self, verb: str, topic: str, *numbers: float | str,
                  meanwhile: Callable[[], None] = lambda: None) -> dict[str, float]:
@@ -64,6 +60,21 @@ class Load:
             yield name
         finally:
             self("delete", name)
+
+
+def settle(loads: Collection[Load], directory: str, seconds: float) -> None:
+    """Waits until the brokers are idle for that long. Nothing of one broker's turn may count for the next: neither what a page
+    cache holds, nor the deletion of a topic, which goes on long after the client was told of it."""
+    # A polling node is never idle.
+    loads = [load for load in loads if "cpu_profile=latency" not in load.broker.processes[0].args]
+    for _ in range(int(SETTLE_SECONDS_MAX / seconds)):
+        free = os.statvfs(directory).f_bfree
+        os.sync()
+        before = [load.broker.cpu_seconds() for load in loads]
+        time.sleep(seconds)
+        are_idle = all(load.broker.cpu_seconds() - then < 0.1 * seconds * load.nodes for load, then in zip(loads, before))
+        if are_idle and os.statvfs(directory).f_bfree <= free:
+            break
 
 
 def bare_floor(flumen: str, cpu: int, limit: Limit | None) -> dict[str, float]:
@@ -155,30 +166,6 @@ def paced(load: Load, options: Namespace) -> Figures:
     yield Figure("paced, 100 partitions, 1,000/s: p99, µs"), found["p99_us"]
 
 
-def disk_read_bytes(brokers: Brokers) -> int:
-    return sum(int(Path(f"/proc/{one.pid}/io").read_text().split("read_bytes:")[1].split()[0]) for one in brokers.processes)
-
-
-def catch_up(load: Load, options: Namespace) -> Figures:
-    """1,000 records a second, with and without a consumer that reads 800 MB of another topic again and again."""
-    if isinstance(load.broker, Bare):
-        return
-    with load.topic(6) as quiet, load.topic(6) as stored:
-        records = load("bulk", stored, 1000, 16, 50_000)["records"]
-        os.sync()
-        # A virtual disk stays slow for some seconds after a burst.
-        time.sleep(8)
-        alone = load("open", quiet, 6, RECORD_BYTES, 1000, options.seconds)["p99_us"]
-        with running(*load.program, load.broker.address, "follow", stored, 6, records):
-            began, before = time.monotonic(), disk_read_bytes(load.broker)
-            disturbed = load("open", quiet, 6, RECORD_BYTES, 1000, options.seconds)["p99_us"]
-            rate = (disk_read_bytes(load.broker) - before) / (time.monotonic() - began)
-    yield Figure("a consumer from the start beside 1,000/s: MB/s from disk"), rate / 1e6
-    yield Figure("1,000/s alone: p99, µs"), alone
-    yield Figure("1,000/s beside a consumer from the start: p99, µs"), disturbed
-    yield Figure("1,000/s beside a consumer from the start ÷ alone, p99", itself=3), disturbed / alone
-
-
 def idle(load: Load, options: Namespace) -> Figures:
     """2,000 consumers in 200 groups that wait for records: fetches of 5 s, heartbeats of 3 s."""
     with load.topic(10) as topic:
@@ -210,45 +197,22 @@ def fleet(load: Load, options: Namespace) -> Figures:
     yield Figure(f"{DEVICES:,} producers: broker's CPU a record, µs", 0.25), found["cpu_seconds"] / found["records"] * 1e6
 
 
-def distant(load: Load, options: Namespace) -> Figures:
-    """A backlog of 16 partitions, for a consumer whose every response takes 20 ms longer."""
-    if isinstance(load.broker, Bare):
-        return
-    with load.topic(16) as topic:
-        sent = load("bulk", topic, 1024, 3, 150_000)
-        read = load("read", topic, 16, sent["records"], 20)
-    yield Figure("16 × 1024 B, 20 ms a request: read back, records/s", 1.0, more_is_better=True), read["records"] / read["seconds"]
-
-
-def killed(load: Load, options: Namespace) -> Figures:
-    """One of three brokers dies under a light load: the latest acks are those of records that were due just then."""
-    with load.topic(100) as topic:
-        found = load("open", topic, 100, RECORD_BYTES, 200, DEAD_SECONDS, meanwhile=lambda: load.broker.kill_for(DEAD_SECONDS))
-        time.sleep(RETURN_SECONDS)
-    yield Figure("100 partitions, a broker killed: p99.9, ms"), found["p999_us"] / 1e3
-
-
 class Part(NamedTuple):
     turn: Callable[[Load, Namespace], Figures]
-    # Whether the brokers with clients of their own take part.
-    for_all: bool = False
     once: bool = False
 
 
 PARTS = {
-    "single": [Part(single, for_all=True)],
+    "single": [Part(single)],
     "bulk": [
-        Part(partial(bulk, partitions=partitions, record_bytes=size), for_all=partitions == 1)
+        Part(partial(bulk, partitions=partitions, record_bytes=size))
         for size in (RECORD_BYTES, 1024)
         for partitions in (1, 8)
     ],
     "beside": [Part(beside)],
     "paced": [Part(paced)],
-    "catch-up": [Part(catch_up)],
     "many": [Part(many)],
     "idle": [Part(idle, once=True)],
     "fan-out": [Part(fan_out)],
     "fleet": [Part(fleet)],
-    "distant": [Part(distant)],
-    "killed": [Part(killed)],
 }

@@ -1,4 +1,4 @@
-"""Plots of latency over time and by percentile."""
+"""Plots of latency by percentile."""
 
 import importlib
 import os
@@ -7,21 +7,11 @@ import subprocess
 import sys
 from pathlib import Path
 from types import ModuleType
-from typing import NamedTuple
 
-from background import Samples, quantile, windows
+from background import quantile
 from brokers import TARGET
 
 MATPLOTLIB_VERSION = "3.10.7"
-POINT_SECONDS = 2
-
-
-class Panel(NamedTuple):
-    title: str
-    lines: dict[str, Samples]
-    # The plotted time, and the part of it that is shaded and gives the percentiles.
-    whole: tuple[float, float]
-    shaded: tuple[float, float]
 
 
 def pyplot() -> ModuleType:
@@ -32,28 +22,6 @@ def pyplot() -> ModuleType:
         subprocess.run([sys.executable, "-m", *install], check=True)
     sys.path.insert(0, folder)
     return importlib.import_module("matplotlib.pyplot")
-
-
-def draw(panels: list[Panel], file: str) -> None:
-    plt = pyplot()
-    plt.rcParams.update({"svg.fonttype": "none", "axes.grid": True, "grid.alpha": 0.3, "axes.titlelocation": "left"})
-    layout = {"figsize": (11, 3 * len(panels)), "width_ratios": [2, 1], "layout": "constrained"}
-    figure, rows = plt.subplots(len(panels), 2, squeeze=False, sharey=True, **layout)
-    nines = [step / 20 for step in range(6, 81)]
-    for (title, lines, (start, end), (first, last)), (by_time, by_percentile) in zip(panels, rows):
-        for name, samples in lines.items():
-            highest = [window[-1] for window in windows(samples, start, end, POINT_SECONDS)]
-            by_time.plot([POINT_SECONDS * at for at in range(len(highest))], highest, linewidth=1)
-            [ordered] = windows(samples, first, last, last - first)
-            by_percentile.plot(nines, [quantile(ordered, 1 - 10**-count) for count in nines], label=name)
-        by_time.axvspan(first - start, last - start, color="grey", alpha=0.12)
-        by_time.set(title=f"{title}: highest latency in {POINT_SECONDS} s", xlabel="seconds", ylabel="ms", yscale="log")
-        by_time.yaxis.set_major_formatter("{x:g}")
-        by_percentile.set(title="The shaded time", xlabel="percentile")
-        by_percentile.set_xticks([0.3, 1, 2, 3, 4], ["50", "90", "99", "99.9", "99.99"])
-        by_percentile.legend()
-    figure.savefig(file)
-    minify(file)
 
 
 def draw_percentiles(rows: list[dict[str, dict[str, list[float]]]], file: str) -> None:

@@ -23,13 +23,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from background import sampling
-from brokers import Brokers
+from brokers import KAFKA_VERSION, Brokers
 from lineup import clients, cluster, parse
-from parts import DEAD_SECONDS, RECORD_BYTES, Figures
+from parts import RECORD_BYTES, Figures
 from rounds import measure
 from table import CACHED, FLUMEN, Figure, Results, text
 
 NODES, PARTITIONS, RATE, RETURN_SECONDS = 3, 6, 60, 20
+# Longer than Kafka's controller waits for a broker, 9 s.
+DEAD_SECONDS = 14
 FAULTS = ["restart", "kill", "freeze"]
 SHORT_TIMEOUTS = {
     "Java": "request.timeout.ms=3000 socket.connection.setup.timeout.ms=3000",
@@ -88,4 +90,5 @@ def main() -> None:
         turns = {name: functools.partial(run, name, fault, itertools.cycle(range(NODES)), options) for name in options.brokers}
         measure(results, turns, options.rounds)
     ratios = {"Flumen ÷ Kafka": (FLUMEN, CACHED)} if {FLUMEN, CACHED} <= set(options.brokers) else {}
-    print(f"{text(results, options.brokers, ratios)}\nmedian (minimum–maximum) of the rounds; {os.cpu_count()} CPUs")
+    versions = f"Kafka and its client {KAFKA_VERSION}; {subprocess.check_output([options.load], text=True).strip()}"
+    print(f"{text(results, options.brokers, ratios)}\nmedian (minimum–maximum) of the rounds; {versions}; {os.cpu_count()} CPUs")

@@ -1,4 +1,4 @@
-"""The latency of one 256 B record at a time: Flumen's native clients beside librdkafka, Aeron Archive and Kafka.
+"""The latency of one 256 B record at a time: Flumen's native clients beside librdkafka, Aeron Archive, NATS JetStream and Kafka.
 
 All servers and loads run throughout, and take turns in interleaved rounds, in a tight loop and paced. A load reads a line
 "COUNT INTERVAL_NS" for each turn, and prints its latencies in nanoseconds. A record is timed from its send, so a stall counts
@@ -9,7 +9,8 @@ librdkafka logs timeouts for that node while the other servers warm up.
 With one node, the native clients are pinned to another CPU than the node's.
 The bare load is librdkafka with a minimal responder that writes durably.
 
-The benchmark needs Java, Maven, librdkafka's headers and the whole machine. Set FLUMEN to the binary of an earlier run to skip the build."""
+The benchmark needs Java, Maven, Go, librdkafka's headers and the whole machine. Set FLUMEN to a flumen binary to skip the build.
+The C client then comes from FLUMEN_ARCHIVE, and both native clients by default from the last build of this benchmark."""
 
 import argparse
 import contextlib
@@ -25,7 +26,22 @@ from dataclasses import dataclass
 from statistics import median
 
 from background import quantile
-from brokers import HERE, KAFKA_VERSION, ROOT, TARGET, Flumen, Kafka, built, compiled, free_ports, kafka_jars
+from brokers import (
+    HERE,
+    KAFKA_VERSION,
+    NATS_VERSION,
+    ROOT,
+    TARGET,
+    Flumen,
+    Kafka,
+    Nats,
+    built,
+    compiled,
+    free_ports,
+    go_load,
+    kafka_jars,
+    nats_server,
+)
 from lineup import bare_responder
 from parts import Load as KafkaAdmin
 from plots import draw_percentiles
@@ -39,6 +55,7 @@ C, RUST, RDKAFKA, BARE = "C, durable", "Rust, durable", "librdkafka, durable", "
 MEMORY, RDKAFKA_MEMORY, READ, RDKAFKA_READ = "C, memory", "librdkafka, memory", "C, to a subscriber", "librdkafka, to a subscriber"
 POLLING = ", polling"
 AERON_SYNC, AERON, KAFKA = "Aeron, fsync", "Aeron, page cache", "Kafka, page cache"
+NATS_SYNC, NATS = "NATS, fsync", "NATS, page cache"
 
 EARLIER = f"{C}{POLLING}, earlier build"
 # A load, the load that it is compared with, and the targets by percentile.
@@ -49,6 +66,9 @@ TARGETS: list[tuple[str, str, dict[int, float]]] = [
     (RDKAFKA, BARE, {}),
     (C, AERON_SYNC, {50: 1, 99: 1}),
     (C + POLLING, AERON_SYNC, {50: 1.1}),
+    (C, NATS_SYNC, {}),
+    (C + POLLING, NATS_SYNC, {}),
+    *((ours, theirs, {}) for ours in (MEMORY, MEMORY + POLLING) for theirs in (AERON, NATS)),
     (EARLIER, AERON_SYNC, {}),
     (C + POLLING, EARLIER, {}),
     (MEMORY, KAFKA, {50: 1, 99: 1}),
@@ -57,9 +77,9 @@ TARGETS: list[tuple[str, str, dict[int, float]]] = [
 ]
 PANELS = {
     1: {
-        "Durable acks": [RDKAFKA, RUST, C, C + POLLING, AERON_SYNC, BARE],
+        "Durable acks": [RDKAFKA, RUST, C, C + POLLING, AERON_SYNC, NATS_SYNC, BARE],
         "Producer to subscriber": [RDKAFKA_READ + POLLING, READ + POLLING, RDKAFKA_READ, READ],
-        "Memory acks": [MEMORY, MEMORY + POLLING, RDKAFKA_MEMORY, KAFKA, AERON],
+        "Memory acks": [MEMORY, MEMORY + POLLING, RDKAFKA_MEMORY, KAFKA, AERON, NATS],
     },
     3: {"Three nodes": [C, MEMORY, RDKAFKA_MEMORY, KAFKA]},
 }
@@ -98,7 +118,7 @@ def resumed(processes: list[subprocess.Popen[str]]) -> Iterator[None]:
 def build(options: argparse.Namespace) -> None:
     options.flumen = os.environ.get("FLUMEN") or built("flumen", "-p", "flumen", "-p", "flumen-client-c", "-p", "flumen-bench")
     prefix, archive = f"{TARGET}/peers/c", f"{TARGET}/packaged/libflumen_client_c.a"
-    subprocess.run([f"{ROOT}/net/client-c/install", prefix], check=True, env=os.environ | {"FLUMEN_ARCHIVE": archive})
+    subprocess.run([f"{ROOT}/net/client-c/install", prefix], check=True, env={"FLUMEN_ARCHIVE": archive} | dict(os.environ))
     options.c = compiled("latency", f"-I{prefix}/include", f"{prefix}/lib/libflumen.so", f"-Wl,-rpath,{prefix}/lib", "-lrdkafka")
     options.admin = compiled("load", "-lrdkafka", "-lpthread")
     jar = f"{TARGET}/peers/aeron-all-{AERON_VERSION}.jar"
@@ -146,9 +166,14 @@ def start_loads(stack: contextlib.ExitStack, nodes: int, names: list[str], optio
         topic, paused = f"t{number}", node.processes if POLLING in name else []
         if name in (AERON, AERON_SYNC):
             command = [*options.aeron, f"{data}/{topic}", str(int(name == AERON_SYNC)), str(free_ports(1)[0])]
+        elif name in (NATS, NATS_SYNC):
+            stack.callback((nats := Nats()).stop)
+            nats.start(nats_server(), f"{data}/{topic}", name == NATS_SYNC)
+            command = [go_load(), "nats", nats.address, "turns", topic]
         elif name == BARE:
-            address = stack.enter_context(bare_responder(options.admin, f"{data}/{topic}", topic))
-            command = [options.c, "librdkafka", "ack", address, topic, "enable.idempotence", "false"]
+            bare = stack.enter_context(bare_responder(options.admin, f"{data}/{topic}"))
+            bare("create", topic, 1, 1)
+            command = [options.c, "librdkafka", "ack", bare.broker.address, topic, "enable.idempotence", "false"]
         elif name == KAFKA:
             kafka.start(kafka_jars(), f"{data}/kafka", nodes, ["controlled.shutdown.enable=false"])
             KafkaAdmin([options.admin], kafka, nodes, None)("create", topic, 1, nodes)
@@ -242,4 +267,5 @@ def main() -> None:
                 if lines := {name: pooled(rounds[name], interval) for name in names if name in rounds}:
                     rows[title][f"{title}, {pace}"] = lines
     draw_percentiles(list(rows.values()), options.plot)
-    print(f"median (minimum–maximum) of {options.rounds} rounds; Kafka {KAFKA_VERSION}; Aeron {AERON_VERSION}; see {options.plot}")
+    versions = f"Kafka {KAFKA_VERSION}; Aeron {AERON_VERSION}; NATS {NATS_VERSION}"
+    print(f"median (minimum–maximum) of {options.rounds} rounds; {versions}; see {options.plot}")

@@ -24,8 +24,8 @@ from typing import NamedTuple
 
 from background import started
 from brokers import HERE, KAFKA_VERSION, TARGET, kafka_jars
-from lineup import EARLIER, MEMORY, NAMES, cluster, parse
-from parts import Load
+from lineup import MEMORY, NAMES, cluster, parse
+from parts import Load, settle
 from secured import write_private
 from table import CACHED, FLUMEN, FLUSHED, Figure, Results, text
 
@@ -34,7 +34,6 @@ PACED = {"16": (16, 1), "100": (100, 1), "fan-out": (16, 4), "backlog": (16, 1),
 WORKLOADS = ["sustained", "maximum", *PACED]
 JAVA = ["java", "-Xms1G", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp"]
 RATIOS = {"durable ÷ fsync": (FLUMEN, FLUSHED), "memory ÷ page cache": (MEMORY, CACHED), "default ÷ default": (FLUMEN, CACHED)}
-RATIOS["Flumen ÷ earlier"] = (FLUMEN, EARLIER)
 Rows = Iterator[tuple[Figure, list[float]]]
 
 
@@ -78,17 +77,8 @@ class Turn(NamedTuple):
             self.load("delete", self.topics[-2])
         self.topics.append(f"peers-{len(self.topics)}")
         self.load("create", self.topics[-1], partitions, self.load.nodes)
-        self.settle()
+        settle([self.load], self.options.dir, seconds=1)
         return self.topics[-1]
-
-    def settle(self) -> None:
-        """Waits until the page cache is written back, and deletions have finished."""
-        for _ in range(60):
-            free = os.statvfs(self.settings).f_bfree
-            os.sync()
-            time.sleep(1.5)
-            if os.statvfs(self.settings).f_bfree <= free:
-                return
 
     def maximum(self) -> Rows:
         for _ in range(self.options.windows):
@@ -157,7 +147,8 @@ def main() -> None:
     parser.add_argument("--windows", type=int, default=3, help="the parts of a paced workload, and the runs of maximum (3)")
     parser.add_argument("--rounds", type=int, default=1, help="turns of each broker, in an order that alternates (1)")
     options = parse(parser, list(NAMES), [1])
-    ratios = {heading: pair for heading, pair in RATIOS.items() if set(pair) <= set(options.brokers)}
+    pairs = RATIOS | {f"÷ {name}": (FLUMEN, name) for name in options.earlier}
+    ratios = {heading: pair for heading, pair in pairs.items() if set(pair) <= set(options.brokers)}
     with started(*JAVA, f"{kafka_jars()}/*", f"{HERE}/JavaLoad.java") as java:
         for nodes in options.nodes:
             results: Results = {}

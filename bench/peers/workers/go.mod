@@ -3,8 +3,6 @@ module flumen/workers
 go 1.27.0
 
 require (
-	// It matches the iggy-server 0.8 that the benchmark measures.
-	github.com/apache/iggy/foreign/go v0.8.0
 	github.com/nats-io/nats.go v1.56.0
 	github.com/twmb/franz-go v1.22.6
 	github.com/twmb/franz-go/pkg/kadm v1.20.2
@@ -12,8 +10,6 @@ require (
 )
 
 require (
-	github.com/avast/retry-go/v5 v5.0.0 // indirect
-	github.com/google/uuid v1.6.0 // indirect
 	github.com/klauspost/compress v1.21.0 // indirect
 	github.com/nats-io/nkeys v0.4.16 // indirect
 	github.com/nats-io/nuid v1.0.1 // indirect

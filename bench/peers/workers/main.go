@@ -1,6 +1,6 @@
 // A producer and workers at one queue, all at once: `workers kafka|flumen|nats ADDR settle QUEUE WORKERS TAKE SECONDS`.
 // Each worker takes up to TAKE messages, settles them, and waits until the broker has confirmed that. Prints how many
-// were settled in a second. The other verbs are in streams.go; `workers nats|iggy` says which client it has.
+// were settled in a second. The verb `turns` is in nats.go.
 package main
 
 import (
@@ -42,13 +42,13 @@ type Queue struct {
 }
 
 func main() {
-	switch words := os.Args[1:]; {
-	case len(words) == 1:
-		fmt.Println(clientOf(words[0]))
-	case words[2] == "settle":
+	switch words := os.Args[1:]; words[2] {
+	case "settle":
 		loadQueue(words[0], words[1], words[3], words[4:])
+	case "turns":
+		takeTurns(words[1], words[3])
 	default:
-		loadStream(words[0], words[1], words[2], words[3], words[4:])
+		panic("unknown verb " + words[2] + "; use settle or turns")
 	}
 }
 

@@ -1,4 +1,4 @@
-//! The Rust load of `bench/peers/latency`, which describes its arguments and output.
+//! The Rust load of `bench/peers/measure latency`, which describes its arguments and output.
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout)]
 

@@ -72,5 +72,5 @@ class Company(ExitStack):
             "sasl.jaas.config": f"com.sun.security.auth.module.Krb5LoginModule required {login}",
         }
 
-    def franz_go(self, mode):
-        return [CLIENTS / "kerberized", mode, self.nodes.servers("SASL_PLAINTEXT"), self.realm.keytab(APP), APP]
+    def franz_go(self):
+        return [CLIENTS / "kerberized", self.nodes.servers("SASL_PLAINTEXT"), self.realm.keytab(APP), APP]

@@ -53,7 +53,7 @@ def java_kcat_and_franz_go_continue_through_a_new_key_and_a_killed_leader(*_):
         senders = []
 
         def connect_all():
-            for command in [*java, "Sender", site.nodes.servers("SASL_SSL"), settings], site.franz_go("send"):
+            for command in [*java, "Sender", site.nodes.servers("SASL_SSL"), settings], site.franz_go():
                 senders.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
                 site.callback(senders[-1].kill)
                 assert senders[-1].stdout.readline() == "connected\n"
