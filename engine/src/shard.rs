@@ -80,6 +80,7 @@ use flumen_model::node::limits::{FAILOVER_REPLICAS, Limits, SHARED_BATCH_BYTES_M
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::{Driver, Entry, ReplicaId, SnapshotPoint};
+use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -485,7 +486,11 @@ impl<B: IoBackend> Shard<B> {
 
 impl<B: IoBackend> LogEvents for Shard<B> {
     fn durable(&self, readys: &[(RaftGroupId, u64)]) {
-        for &(raft_group, number) in readys {
+        // A write often has several Readys of a Raft group, and the last one stands for them all.
+        let mut last: SmallVec<_, 64> = readys.iter().rev().copied().collect();
+        last.sort_by_key(|(raft_group, _)| *raft_group);
+        last.dedup_by_key(|(raft_group, _)| *raft_group);
+        for &(raft_group, number) in &last {
             self.with_replica(raft_group, |replica| self.advance(replica, Some(number)));
         }
         self.progress.notify_all();

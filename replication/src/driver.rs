@@ -24,7 +24,7 @@ use crate::ids::{Index, ReplicaId, Term};
 use crate::in_flight::InFlightWrites;
 use crate::log_view::LogView;
 use crate::ready::Write;
-use crate::state::{Restored, SnapshotPoint};
+use crate::state::{HardState, Restored, SnapshotPoint};
 pub use hints::Hints;
 use history::History;
 pub use history::HistoryCheck;
@@ -115,7 +115,7 @@ pub struct Driver {
     applied: Index,
     /// The last entry that the caller took before it was durable here.
     taken_early: Index,
-    /// The number of Raft's newest Ready, and of the newest one given to the caller.
+    /// The number of the newest Ready, and of the newest one given to the caller.
     number: u64,
     given: u64,
     /// Pending writes that the caller has not taken yet.
@@ -124,8 +124,8 @@ pub struct Driver {
     is_commit_due: bool,
     /// An emptied vector for the entries of the next write.
     spare: Vec<Entry>,
-    /// The term and vote of the newest Ready.
-    ballot: (Term, ReplicaId),
+    /// The hard state as of the newest Ready.
+    hard_state: HardState,
     now_ticks: u64,
     /// Entries were appended that have not been sent to followers yet.
     broadcast: bool,
@@ -165,7 +165,6 @@ impl Driver {
         }
 
         let applied = restored.applied;
-        let ballot = (restored.hard_state.term, restored.hard_state.vote);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut raw = RawNode::new(&config.raft(applied), LogView::new(restored), &logger)
             .expect("the settings are valid, and the in-memory log view cannot fail at startup");
@@ -175,6 +174,7 @@ impl Driver {
 
         Driver {
             hints: Hints::new(config.id),
+            hard_state: HardState::of(&raw.raft),
             config,
             raw,
             in_flight: InFlightWrites::default(),
@@ -186,7 +186,6 @@ impl Driver {
             backlog: Write::default(),
             is_commit_due: false,
             spare: Vec::new(),
-            ballot,
             now_ticks: 0,
             broadcast: false,
             wants_campaign: false,

@@ -1,8 +1,19 @@
 //! Writes in flight to the disk, and the messages that wait for them. A message is never released before the
 //! state that it depends on is durable.
 
+use crate::ids::{Index, Term};
 use crate::message::Message;
+use crate::ready::Write;
 use std::collections::VecDeque;
+
+/// How far some writes take the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LogEnd {
+    /// The index of their newest snapshot.
+    pub(crate) point: Option<u64>,
+    /// The last entry that they write after it.
+    pub(crate) last_entry: Option<(Index, Term)>,
+}
 
 /// One Ready that must be durable before other replicas may learn of it.
 #[derive(Debug)]
@@ -10,8 +21,7 @@ struct PendingWrite {
     number: u64,
     /// It contains a new term or vote.
     ballot: bool,
-    /// The index of its snapshot, if any.
-    point: Option<u64>,
+    end: LogEnd,
     payload_bytes: usize,
     held: Vec<Message>,
 }
@@ -29,11 +39,16 @@ pub(crate) struct InFlightWrites {
 
 impl InFlightWrites {
     /// Adds a Ready that must be durable.
-    pub(crate) fn begin(&mut self, number: u64, ballot: bool, point: Option<u64>, payload_bytes: usize) {
+    pub(crate) fn begin(&mut self, number: u64, ballot: bool, write: &Write) {
         if ballot {
             self.last_ballot = number;
         }
-        self.written.push_back(PendingWrite { number, ballot, point, payload_bytes, held: Vec::new() });
+        let end = LogEnd {
+            point: write.point.as_ref().map(|point| point.index.0),
+            last_entry: write.entries.last().map(|entry| (entry.index, entry.term)),
+        };
+        let payload_bytes = write.entries.iter().map(|entry| entry.data.len()).sum();
+        self.written.push_back(PendingWrite { number, ballot, end, payload_bytes, held: Vec::new() });
     }
 
     /// Whether no write is in flight.
@@ -49,7 +64,7 @@ impl InFlightWrites {
 
     /// Whether a snapshot is in flight.
     pub(crate) fn has_point(&self) -> bool {
-        self.written.iter().any(|written| written.point.is_some())
+        self.written.iter().any(|written| written.end.point.is_some())
     }
 
     /// The oldest Ready that is not durable.
@@ -80,18 +95,22 @@ impl InFlightWrites {
         }
     }
 
-    /// Marks everything up to `number` as durable. Returns the index of the newest snapshot among it.
-    pub(crate) fn complete(&mut self, number: u64) -> Option<u64> {
-        let mut point = None;
+    /// Marks everything up to `number` as durable. Returns how far that takes the log.
+    pub(crate) fn complete(&mut self, number: u64) -> LogEnd {
+        let mut end = LogEnd::default();
         while self.oldest().is_some_and(|oldest| oldest <= number) {
             let written = self.written.pop_front().expect("just seen");
-            point = written.point.or(point);
+            // A snapshot discards the entries before it.
+            match written.end.point {
+                Some(_) => end = written.end,
+                None => end.last_entry = written.end.last_entry.or(end.last_entry),
+            }
             move_all(written.held, &mut self.released);
         }
         if self.written.is_empty() {
             self.written.shrink_to(4);
         }
-        point
+        end
     }
 
     /// Whether any message may be sent.
@@ -113,6 +132,7 @@ fn move_all(mut messages: Vec<Message>, to: &mut Vec<Message>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Entry, EntryKind, SnapshotPoint};
 
     fn message(to: u64) -> Message {
         Message::new(raft::eraftpb::Message { to, ..Default::default() })
@@ -125,8 +145,8 @@ mod tests {
     #[test]
     fn a_followers_message_waits_for_every_write_before_it() {
         let mut in_flight = InFlightWrites::default();
-        in_flight.begin(1, false, None, 0);
-        in_flight.begin(2, false, None, 0);
+        in_flight.begin(1, false, &Write::default());
+        in_flight.begin(2, false, &Write::default());
         in_flight.send(vec![message(7)], false);
         in_flight.complete(1);
         assert!(!in_flight.has_released());
@@ -137,14 +157,33 @@ mod tests {
     #[test]
     fn a_leaders_message_waits_for_terms_and_votes_only() {
         let mut in_flight = InFlightWrites::default();
-        in_flight.begin(1, true, None, 0);
-        in_flight.begin(2, false, None, 0);
+        in_flight.begin(1, true, &Write::default());
+        in_flight.begin(2, false, &Write::default());
         in_flight.send(vec![message(7)], true);
         assert!(!in_flight.has_released());
         in_flight.complete(1);
         assert_eq!(out(&mut in_flight), [7]);
         in_flight.send(vec![message(8)], true);
         assert_eq!(out(&mut in_flight), [8], "entries in flight do not delay a leader's message");
+    }
+
+    #[test]
+    fn the_log_ends_at_the_last_durable_entry_after_the_last_durable_snapshot() {
+        let entry = |index| {
+            let data = bytes::Bytes::new();
+            let entry = Entry { index: Index(index), term: Term(1), kind: EntryKind::Noop, data };
+            Write { entries: vec![entry], ..Write::default() }
+        };
+        let point = Some(SnapshotPoint { index: Index(20), ..SnapshotPoint::default() });
+        let writes = [entry(5), Write::default(), entry(6), Write { point, ..Write::default() }, entry(21)];
+        let end_after = |number| {
+            let mut in_flight = InFlightWrites::default();
+            (1..).zip(&writes).for_each(|(number, write)| in_flight.begin(number, false, write));
+            let LogEnd { point, last_entry } = in_flight.complete(number);
+            (point, last_entry.map(|(index, _)| index.0))
+        };
+        let ends = [(None, Some(5)), (None, Some(6)), (Some(20), None), (Some(20), Some(21))];
+        assert_eq!([2, 3, 4, 5].map(end_after), ends);
     }
 
     #[test]

@@ -204,6 +204,13 @@ impl LogView {
         self.detach_old();
     }
 
+    /// An entry that Raft has not applied yet.
+    pub(crate) fn unapplied(&self, index: Index) -> &Entry {
+        let place = self.entries.front().and_then(|first| index.0.checked_sub(first.index.0));
+        let entry = place.and_then(|place| self.entries.get(place as usize));
+        entry.expect("everything that is not applied is in memory")
+    }
+
     /// The entries in memory after an index.
     pub(crate) fn entries_after(&self, index: Index) -> impl Iterator<Item = &Entry> {
         let first = self.entries.partition_point(|entry| entry.index <= index);

@@ -4,7 +4,7 @@
 use crate::conf::{Conf, ConfError};
 use crate::entry::Entry;
 use crate::ids::{Index, ReplicaId, Term};
-use raft::eraftpb;
+use raft::{Raft, Storage, eraftpb};
 use thiserror::Error;
 
 /// Raft's durable state besides the log.
@@ -178,11 +178,12 @@ impl Restored {
 }
 
 impl HardState {
-    pub(crate) fn from_raft(state: &eraftpb::HardState) -> HardState {
+    /// The current state of a replica, durable or not.
+    pub(crate) fn of(raft: &Raft<impl Storage>) -> HardState {
         HardState {
-            term: Term::from_raft(state.term),
-            vote: ReplicaId(state.vote),
-            commit: Index(state.commit),
+            term: Term::from_raft(raft.term),
+            vote: ReplicaId(raft.vote),
+            commit: Index(raft.raft_log.committed),
         }
     }
 

@@ -1,16 +1,21 @@
 //! The driver's output: Readys for the disk and the network, and committed entries for the state machine. No
 //! message is released before the state that it depends on is durable, and no entry is delivered twice.
+//!
+//! The output comes straight from Raft's log, and `RawNode::ready` must never be called. Its Ready would copy
+//! every entry twice, and cost more than all the rest of Raft's work for an append.
 
 use super::Driver;
 use crate::cause::LeaderChangeCause;
 use crate::change;
 use crate::conf::Conf;
 use crate::entry::{Entry, EntryKind};
-use crate::ids::Index;
+use crate::ids::{Index, Term};
+use crate::in_flight::LogEnd;
 use crate::ready::{Ready, Write};
 use crate::state::{HardState, SnapshotPoint};
 use crate::term_ids::TermIds;
-use raft::eraftpb;
+use raft::{Unstable, eraftpb};
+use std::ops::Range;
 
 /// An empty buffer with a larger capacity is freed.
 const IDLE_CAPACITY: usize = 16;
@@ -50,34 +55,46 @@ impl Driver {
                 self.raw.raft.bcast_append();
             }
             self.announce_commit();
-            let messages = std::mem::take(&mut self.raw.raft.msgs);
-            if !self.raw.has_ready() {
-                // Messages alone need no Ready, which is expensive. As there, only a leader's precede its
-                // writes.
-                if !messages.is_empty() {
-                    self.post(messages, self.is_leader());
-                }
-                return;
+            if !self.has_changes() {
+                return self.post();
             }
-            self.raw.raft.msgs = messages;
             self.absorb();
         }
     }
 
-    /// Processes one Ready of the `raft` crate.
+    /// Whether there is anything to write or to apply.
+    fn has_changes(&self) -> bool {
+        let unstable = &self.raw.raft.raft_log.unstable;
+        !unstable.entries.is_empty()
+            || unstable.snapshot.is_some()
+            || HardState::of(&self.raw.raft) != self.hard_state
+            || !self.applicable().is_empty()
+    }
+
+    /// The entries that are committed and durable here, and not applied yet. A snapshot replaces those up to
+    /// the log start.
+    fn applicable(&self) -> Range<u64> {
+        let log = &self.raw.raft.raft_log;
+        log.applied.max(self.start().index.0) + 1..log.committed.min(log.persisted) + 1
+    }
+
+    /// Turns Raft's changes into the next Ready.
     fn absorb(&mut self) {
-        let mut ready = self.raw.ready();
-        self.number = ready.number();
-        let committed = ready.take_committed_entries();
+        self.number += 1;
+        let state = HardState::of(&self.raw.raft);
+        let before = std::mem::replace(&mut self.hard_state, state);
+        let new_ballot = (state.term, state.vote) != (before.term, before.vote);
+        let unstable = &mut self.raw.raft.raft_log.unstable;
+        let point = unstable.snapshot.take().as_ref().and_then(point_of);
+        let entries = take_entries(unstable, &mut self.spare);
         let write = Write {
-            point: point_of(ready.snapshot()),
-            hard_state: ready.hs().map(HardState::from_raft),
-            entries: convert(ready.take_entries(), &mut self.spare),
-            must_sync: ready.must_sync(),
+            must_sync: new_ballot || point.is_some() || !entries.is_empty(),
+            point,
+            hard_state: (state != before).then_some(state),
+            entries,
         };
-        let at_once = !ready.messages().is_empty();
-        let messages = if at_once { ready.take_messages() } else { ready.take_persisted_messages() };
-        // Raft expects the log view to contain whatever it hands out here.
+
+        // Raft now looks for these in the log view.
         if let Some(point) = &write.point {
             self.committed.clear();
             self.raw.mut_store().install(point.clone());
@@ -85,32 +102,25 @@ impl Driver {
         }
         self.history.note_write(&write.entries);
         self.raw.mut_store().append(&write.entries);
-        self.raw.advance_append_async(ready);
-        shrink_idle(&mut self.raw.raft.raft_log.unstable.entries);
-        self.begin_write(&write);
-        self.post(messages, at_once);
-        self.backlog.merge(write);
-        self.apply(committed);
-    }
 
-    fn begin_write(&mut self, write: &Write) {
-        let ballot = write.hard_state.map_or(self.ballot, |state| (state.term, state.vote));
-        let new_ballot = std::mem::replace(&mut self.ballot, ballot) != ballot;
         if write.must_sync {
-            let point = write.point.as_ref().map(|point| point.index.0);
-            let payload_bytes = write.entries.iter().map(|entry| entry.data.len()).sum();
-            self.in_flight.begin(self.number, new_ballot, point, payload_bytes);
-        } else if self.in_flight.is_empty() {
-            // There is nothing to wait for, but Raft must be notified or it would track this Ready forever.
-            self.raw.on_persist_ready(self.number);
+            self.in_flight.begin(self.number, new_ballot, &write);
+        }
+        self.post();
+        self.backlog.merge(write);
+        self.apply();
+    }
+
+    /// Queues Raft's messages. Only a leader's precede its writes.
+    #[inline]
+    fn post(&mut self) {
+        if !self.raw.raft.msgs.is_empty() {
+            let messages = std::mem::take(&mut self.raw.raft.msgs);
+            self.post_messages(messages, self.is_leader());
         }
     }
 
-    fn post(&mut self, messages: Vec<eraftpb::Message>, at_once: bool) {
-        if messages.is_empty() {
-            return;
-        }
-
+    fn post_messages(&mut self, messages: Vec<eraftpb::Message>, at_once: bool) {
         let mut parts = Vec::with_capacity(messages.len());
         for mut message in messages.into_iter().map(crate::Message::new) {
             if !is_consistent(&message.0) {
@@ -145,13 +155,17 @@ impl Driver {
     }
 
     /// Applies configuration changes in order, then reports the applied index to Raft.
-    fn apply(&mut self, entries: Vec<eraftpb::Entry>) {
-        let Some(last) = entries.last().map(|entry| entry.index) else { return };
+    fn apply(&mut self) {
+        let indexes = self.applicable();
+        let Some(last) = indexes.clone().next_back() else { return };
         self.history.note_commit();
         let log_end = self.last_index();
         let taken = self.taken_early;
-        for entry in entries.into_iter().filter(|entry| entry.index > taken.0) {
-            let entry = Entry::from_raft(entry);
+        for index in indexes {
+            let entry = self.release_capacity(Index(index));
+            if entry.index <= taken {
+                continue;
+            }
             if entry.kind == EntryKind::Conf {
                 self.apply_conf(&entry);
             }
@@ -161,6 +175,14 @@ impl Driver {
         self.raw.advance_apply_to(last);
         // Raft appends the entry that leaves a joint configuration by itself, but does not broadcast it.
         self.broadcast |= self.last_index() > log_end;
+    }
+
+    /// Returns a committed entry, which then no longer counts toward Raft's limit on uncommitted bytes.
+    fn release_capacity(&mut self, index: Index) -> Entry {
+        let entry = self.raw.store().unapplied(index).clone();
+        let counted = eraftpb::Entry { index: index.0, data: entry.data, ..Default::default() };
+        self.raw.raft.reduce_uncommitted_size(std::slice::from_ref(&counted));
+        Entry { data: counted.data, ..entry }
     }
 
     /// A change that Raft rejects here is rejected on every replica, and is applied as a no-op.
@@ -188,14 +210,15 @@ impl Driver {
     /// If no such Ready was handed out.
     pub fn persisted(&mut self, number: u64) {
         assert!(number <= self.given, "only what was given can be durable");
-        let point = self.in_flight.complete(number);
-        // The Readys between two pending writes had nothing to write.
-        let done = self.in_flight.oldest().map_or(self.number, |oldest| oldest - 1);
-        self.raw.on_persist_ready(done);
+        let LogEnd { point, last_entry } = self.in_flight.complete(number);
         if let Some(index) = point {
+            self.raw.raft.on_persist_snap(index);
             // Raft does not advance its applied index by itself, and would look for entries that are gone.
             self.raw.advance_apply_to(index);
             self.applied = self.applied.max(Index(index));
+        }
+        if let Some((index, term)) = last_entry {
+            self.raw.raft.on_persist_entries(index.0, term.raft());
         }
     }
 
@@ -229,10 +252,17 @@ impl Driver {
     }
 }
 
-fn convert(appended: Vec<eraftpb::Entry>, spare: &mut Vec<Entry>) -> Vec<Entry> {
-    let mut entries = if appended.is_empty() { Vec::new() } else { std::mem::take(spare) };
-    entries.reserve_exact(appended.len());
-    entries.extend(appended.into_iter().map(Entry::from_raft));
+/// Moves out the entries that Raft has appended since the last call.
+fn take_entries(unstable: &mut Unstable, spare: &mut Vec<Entry>) -> Vec<Entry> {
+    if unstable.entries.is_empty() {
+        return Vec::new();
+    }
+    let mut entries = std::mem::take(spare);
+    entries.reserve_exact(unstable.entries.len());
+    entries.extend(unstable.entries.drain(..).map(Entry::from_raft));
+    unstable.offset += entries.len() as u64;
+    unstable.entries_size = 0;
+    shrink_idle(&mut unstable.entries);
     entries
 }
 
@@ -264,7 +294,7 @@ fn point_of(snapshot: &eraftpb::Snapshot) -> Option<SnapshotPoint> {
     let metadata = snapshot.get_metadata();
     Some(SnapshotPoint {
         index: Index(metadata.index),
-        term: crate::ids::Term::from_raft(metadata.term),
+        term: Term::from_raft(metadata.term),
         conf: Conf::from_raft(metadata.get_conf_state()),
     })
 }

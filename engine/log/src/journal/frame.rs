@@ -172,9 +172,10 @@ pub(crate) fn encode_header(
         durable_back: place.at,
         group_end_ahead: place.write_bytes - place.at,
         payload_len: payload.len() as u32,
-        // Both arms give the same value. A batch's own checksum saves a pass over its bytes.
+        // All arms give the same value. A batch's own checksum saves a pass over its bytes.
         crc_payload: match frame.kind {
             FrameKind::Batch => append_batch(seed, payload),
+            _ if payload.is_empty() => seed,
             _ => crc32c::crc32c_append(seed, payload),
         },
         group: frame.raft_group.0,
