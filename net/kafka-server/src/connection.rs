@@ -18,6 +18,7 @@ use flumen_access::{Access, Session};
 use flumen_connection::Transport;
 use flumen_engine::activity::{Client, ClientActivity, ClientIdentity, ClientTraffic};
 use flumen_io::{IoBackend, Mono};
+use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -124,6 +125,7 @@ impl<B: IoBackend> Connection<B> {
                 ),
                 software: RefCell::new(software),
                 client_id: RefCell::new(client_id),
+                last_topic: RefCell::default(),
                 traffic: traffic
                     .map_or_else(|| ClientTraffic::new(server.backend().now()), |traffic| *traffic),
                 affinity: RefCell::new(CoreAffinity::after_migrations(migrations)),
@@ -168,7 +170,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Completes a request.
-    pub(crate) fn respond(&self, slot: u64, pieces: Vec<Bytes>) {
+    pub(crate) fn respond(&self, slot: u64, pieces: impl Into<SmallVec<Bytes, 1>>) {
         self.complete(slot, Response { pieces: pieces.into(), durable_at: None });
     }
 
@@ -192,24 +194,14 @@ impl<B: IoBackend> Connection<B> {
         self.transport.responses().held_bytes() + self.writing_bytes.get()
     }
 
-    /// Backpressure: waits until the client has read enough of its responses. While the core is over its
-    /// budget for unsent responses, the client must read all of them.
-    pub(crate) async fn wait_for_capacity(&self) {
-        let has_capacity = || {
-            self.transport.has_capacity(self.context.shard().limits())
-                && (self.unsent_bytes() == 0 || !self.context.server.budgets().unsent.is_exceeded())
-        };
-        while !has_capacity() && !self.transport.is_closed() {
-            self.transport.drained.notified().await;
-        }
-    }
-
-    /// Backpressure for `acks=0`: waits until the client's parked batches are proposed. That has no timeout, so
-    /// the caller must hold none of the core's memory.
-    pub(crate) async fn wait_while_parked(&self) {
-        while self.parked_batches.get() > 0 && !self.transport.is_closed() {
-            self.transport.drained.notified().await;
-        }
+    /// Backpressure: whether the reader must wait for [`Transport::drained`]. The client must read enough of
+    /// its responses, or all while the core is over its budget for them. With `acks=0`, its parked batches
+    /// must be proposed. That has no timeout, so a reader that `holds_memory` of the core does not wait for it.
+    pub(crate) fn must_wait(&self, holds_memory: bool) -> bool {
+        let may_proceed = (holds_memory || self.parked_batches.get() == 0)
+            && self.transport.has_capacity(self.context.shard().limits())
+            && (!self.context.server.budgets().unsent.is_exceeded() || self.unsent_bytes() == 0);
+        !may_proceed && !self.transport.is_closed()
     }
 
     /// Stops reading requests. Responses that are ready are still sent.

@@ -11,7 +11,7 @@ use crate::throttle::Throttle;
 use flumen_access::Access;
 use flumen_engine::Shard;
 use flumen_engine::activity::ClientTraffic;
-use flumen_engine::metadata::MetadataView;
+use flumen_engine::metadata::{MetadataView, Topic};
 use flumen_engine::metrics::Counters;
 use flumen_io::IoBackend;
 use flumen_model::ShardId;
@@ -19,7 +19,7 @@ use flumen_rpc::Router;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The client of a request, and the core that serves it.
 pub(crate) struct RequestContext<B: IoBackend> {
@@ -30,6 +30,8 @@ pub(crate) struct RequestContext<B: IoBackend> {
     pub(crate) software: RefCell<String>,
     /// The client id of the last request.
     pub(crate) client_id: RefCell<String>,
+    /// The topic that the client has last named, and the version of the metadata that it is from.
+    pub(crate) last_topic: RefCell<(Weak<Topic>, u64)>,
     pub(crate) traffic: ClientTraffic,
     pub(crate) affinity: RefCell<CoreAffinity>,
     pub(crate) profile: ClientProfile,

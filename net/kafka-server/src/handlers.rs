@@ -1,6 +1,6 @@
-//! Dispatch of all Kafka APIs except Produce, and helpers that the handlers share. Topic and partition
-//! metadata comes from the core's own copy. Partition state is requested from the shard that owns the
-//! partition.
+//! Dispatch of all Kafka APIs except Produce and Fetch, and helpers that the handlers share. Topic and
+//! partition metadata comes from the core's own copy. Partition state is requested from the shard that owns
+//! the partition.
 
 mod acls;
 mod authorization;
@@ -29,7 +29,7 @@ mod transactions;
 mod users;
 
 pub(crate) use cluster::versions_unsupported;
-pub(crate) use fetch::FetchRoutes;
+pub(crate) use fetch::{FetchRoutes, fetch};
 pub(crate) use produce::ProduceState;
 pub(crate) use share_fetch::end_share_session;
 
@@ -62,16 +62,25 @@ impl<B: IoBackend> RequestContext<B> {
     /// # Errors
     /// Kafka's error code for an unknown name or id.
     fn topic(&self, topic: &TopicRef) -> KafkaResult<Arc<Topic>> {
-        let view = self.view();
-        match topic {
-            TopicRef::Name(name) => view.topic(name).cloned().ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION),
+        self.shard().with_view(|view| match topic {
             TopicRef::Id(id) => view.topic_by_id(*id).cloned().ok_or(codes::UNKNOWN_TOPIC_ID),
-        }
+            TopicRef::Name(name) => {
+                let (last, version) = &mut *self.last_topic.borrow_mut();
+                if *version == view.version()
+                    && let Some(topic) = last.upgrade().filter(|topic| topic.name.as_str() == name)
+                {
+                    return Ok(topic);
+                }
+                let topic = view.topic(name).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION)?;
+                (*last, *version) = (Arc::downgrade(topic), view.version());
+                Ok(topic.clone())
+            }
+        })
     }
 }
 
-/// Handles any request except Produce. `cold!` decodes the request, calls the handler, and encodes the
-/// response. A handler `in pieces` encodes its response itself, incrementally.
+/// Handles any request except Produce and Fetch. `cold!` decodes the request, calls the handler, and encodes
+/// the response. A handler `in pieces` encodes its response itself, incrementally.
 pub(crate) async fn dispatch<B: IoBackend>(
     connection: &Connection<B>,
     header: Header,
@@ -91,8 +100,7 @@ pub(crate) async fn dispatch<B: IoBackend>(
     }
     use Api::*;
     let response = match header.api {
-        Produce => unreachable!("the reader handles Produce"),
-        Fetch => return fetch::fetch(context, &connection.sessions, header, &body).await,
+        Produce | Fetch => unreachable!("the reader handles Produce and Fetch"),
         ApiVersions => cold!(cluster::versions),
         Metadata => cold!(metadata::metadata, in pieces),
         ListOffsets => cold!(list_offsets::list_offsets, await),

@@ -4,7 +4,7 @@
 use crate::budget::Reservation;
 use crate::connection::{ClientState, Connection};
 use crate::framing::KafkaFraming;
-use crate::handlers::{count_coordinator_request, dispatch, end_share_session, versions_unsupported};
+use crate::handlers::{count_coordinator_request, dispatch, end_share_session, fetch, versions_unsupported};
 use crate::held_jobs::HeldJobs;
 use crate::login::next_bare_frame;
 use crate::unsupported::refuse;
@@ -92,10 +92,9 @@ impl<B: IoBackend> Protocol for Connection<B> {
     async fn handle(self: &Rc<Self>, state: &mut ReadState, (): (), mut frame: BytesMut) -> Result<()> {
         state.last_frame_bytes = frame.len();
         frame.advance(LENGTH_BYTES);
-        if state.reservation.is_none() {
-            self.wait_while_parked().await;
+        while self.must_wait(state.reservation.is_some()) {
+            self.transport.drained.notified().await;
         }
-        self.wait_for_capacity().await;
         self.receiving_since.set(None);
         self.is_handling.set(true);
         let result = self.handle_request(frame, state).await;
@@ -109,17 +108,22 @@ impl<B: IoBackend> Protocol for Connection<B> {
 
     async fn plan_read(&self, state: &mut ReadState, received: &[u8], missing: usize) -> ReadPlan {
         let bytes = received.len() + missing;
-        let budget = self.context.server.budgets().receive_budget(api_of(received));
-        let is_credible = received.len() >= RESERVE_AFTER_BYTES
-            || (bytes <= 2 * state.last_frame_bytes && api_of(received).is_some());
-        if bytes > RECEIVE_BYTES && is_credible && state.reservation.is_none() {
+        let budget = || self.context.server.budgets().receive_budget(api_of(received));
+        let is_credible = || {
+            received.len() >= RESERVE_AFTER_BYTES
+                || (bytes <= 2 * state.last_frame_bytes && api_of(received).is_some())
+        };
+        if bytes > RECEIVE_BYTES && is_credible() && state.reservation.is_none() {
             // A client that does not read its responses must not hold the memory while it waits.
-            self.wait_while_parked().await;
-            self.wait_for_capacity().await;
-            state.reservation = Some(budget.reserve(bytes).await);
+            while self.must_wait(false) {
+                self.transport.drained.notified().await;
+            }
+            state.reservation = Some(budget().reserve(bytes).await);
             self.receiving_since.set(Some(self.backend().now()));
         }
-        self.pending_read.replace(state.reservation.as_ref().map(|_| (self.backend().now(), budget.clone())));
+        if state.reservation.is_some() {
+            self.pending_read.replace(Some((self.backend().now(), budget().clone())));
+        }
         let bytes = if state.reservation.is_some() { bytes } else { bytes.min(RECEIVE_BYTES) };
         let missing = bytes.saturating_sub(received.len());
         let trusted = if bytes <= TRUSTED_BYTES_MAX { missing } else { 0 };
@@ -251,22 +255,22 @@ impl<B: IoBackend> Connection<B> {
             state.expects_bare_message = Box::pin(self.bare_sasl_message(&frame)).await?;
             return Ok(());
         }
-        let (header, body_at) =
-            match parse_header(&frame).map_err(|error| refuse(&self.context, &frame, error))? {
-                ParsedHeader::Request { header, client, body_at } => {
-                    if *self.context.client_id.borrow() != client {
-                        client.clone_into(&mut self.context.client_id.borrow_mut());
-                        self.context.access.set_client_id(client);
-                    }
-                    (header, body_at)
+        let parsed = parse_header(&frame, &self.context.client_id.borrow());
+        let (header, body_at) = match parsed.map_err(|error| refuse(&self.context, &frame, error))? {
+            ParsedHeader::Request { header, new_client, body_at } => {
+                if let Some(client) = new_client {
+                    client.clone_into(&mut self.context.client_id.borrow_mut());
+                    self.context.access.set_client_id(client);
                 }
-                ParsedHeader::VersionsOnly { correlation } => {
-                    let slot = self.reserve_response();
-                    let header = Header { api: Api::ApiVersions, version: 0, correlation };
-                    self.respond(slot, vec![versions_unsupported(&self.context, header)?]);
-                    return Ok(());
-                }
-            };
+                (header, body_at)
+            }
+            ParsedHeader::VersionsOnly { correlation } => {
+                let slot = self.reserve_response();
+                let header = Header { api: Api::ApiVersions, version: 0, correlation };
+                self.respond(slot, vec![versions_unsupported(&self.context, header)?]);
+                return Ok(());
+            }
+        };
         frame.advance(body_at);
         match header.api {
             Api::SaslHandshake if self.context.access.is_enabled() => {
@@ -291,6 +295,10 @@ impl<B: IoBackend> Connection<B> {
         // The coordinator limits the memory that it keeps for them.
         let _reservation = reservation.filter(|_| header.api != Api::JoinGroup);
         let slot = self.reserve_response();
+        if header.api == Api::Fetch {
+            self.respond(slot, fetch(&self.context, &self.sessions, header, &frame).await?);
+            return Ok(());
+        }
         count_coordinator_request(&self.context, header.api, frame.len());
         let old = OldVersion::of(header.api, header.version);
         let (header, body) = match old {

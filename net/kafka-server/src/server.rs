@@ -9,6 +9,7 @@ use crate::fetch_session::FetchSession;
 use crate::handlers::ProduceState;
 use crate::lock_keeper::LockKeeper;
 use crate::spares::Spares;
+use bytes::BytesMut;
 use flumen_access::QuotaBuckets;
 use flumen_connection::{Connections, SWEEP_INTERVAL, Transport};
 use flumen_engine::Shard;
@@ -38,6 +39,7 @@ pub struct Server<B: IoBackend> {
     pub(crate) fetches: Rc<CoreFetches<B>>,
     pub(crate) spare_produces: Spares<ProduceState>,
     pub(crate) spare_fetches: Spares<Vec<FetchTopic>>,
+    pub(crate) spare_fetch_reply: RefCell<BytesMut>,
     last_session_id: Cell<i32>,
     pub(crate) connections: Connections<Connection<B>>,
     pub(crate) outage: RefCell<Outage>,
@@ -67,6 +69,7 @@ impl<B: IoBackend> Server<B> {
             consumers,
             spare_produces: Spares::default(),
             spare_fetches: Spares::default(),
+            spare_fetch_reply: RefCell::default(),
             last_session_id: Cell::new(0),
             connections: Connections::default(),
             outage: RefCell::default(),

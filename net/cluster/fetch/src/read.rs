@@ -9,7 +9,9 @@ use flumen_model::batch::Batches;
 use flumen_model::node::transactions::{Isolation, upgrade_gap_markers};
 use flumen_model::{Code, Offset, RaftGroupId, Result};
 use flumen_rpc::{FetchPart, FetchSource, FetchedPart};
+use std::pin::pin;
 use std::rc::Rc;
+use std::task::{Context, Waker};
 
 /// Looks up a partition and checks the client's leader epoch, if it sent one (KIP-320).
 ///
@@ -39,6 +41,36 @@ pub fn partition_in_epoch<B: IoBackend>(
 }
 
 impl<B: IoBackend> ShardFetches<B> {
+    /// See [`RequestHandler::fetch_cached`](flumen_rpc::RequestHandler::fetch_cached). It leaves errors,
+    /// followers, transactions and compacted batches to a delayed fetch.
+    pub fn read_cached(&self, part: FetchPart) -> Option<FetchedPart> {
+        let partition = partition_in_epoch(&self.shard, part.raft_group, part.leader_epoch).ok()?;
+        if part.offset >= partition.high_watermark()
+            || part.source != FetchSource::Leader
+            || partition.has_transactions()
+        {
+            return None;
+        }
+        // A consumer must see every record whose producer has its ack.
+        let acked = pin!(self.shard.wait_for_acked(|raft_group| raft_group == part.raft_group));
+        if acked.poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            return None;
+        }
+
+        let high_watermark = partition.readable_end().ok()?;
+        let mut records = Vec::new();
+        partition.read_tail(part.offset, part.bytes_max, &mut records, part.source.replica()).ok()?;
+        let is_whole = !Batches::new(records.first()?).next()?.has_gaps();
+        is_whole.then(|| FetchedPart {
+            high_watermark,
+            log_start: partition.log_start(),
+            records,
+            is_truncated: false,
+            last_stable: high_watermark,
+            aborted: Vec::new(),
+        })
+    }
+
     /// Reads one partition. Only the first one with records may exceed the limits, so that a fetch always
     /// makes progress (KIP-74).
     pub(crate) async fn read_part(&self, state: &FetchState, part: &FetchPart) -> Result<FetchedPart> {

@@ -127,6 +127,19 @@ impl<B: IoBackend> CoreFetches<B> {
         Rc::new(CoreFetches { router: router.clone(), reads: RefCell::default(), completed: Cell::new(0) })
     }
 
+    /// The result for one partition of this core, if the fetch waits for any record and there is one in memory.
+    pub(crate) fn fetch_cached(
+        &self,
+        (shard, part): (ShardId, FetchPart),
+        bounds: FetchBounds,
+    ) -> Option<FetchedPart> {
+        if bounds.bytes_min > 1 || self.router.core_of(shard) != self.router.core() {
+            return None;
+        }
+        let bytes_max = part.bytes_max.min(bounds.bytes_max);
+        self.router.handler(shard).ok()?.fetch_cached(FetchPart { bytes_max, ..part })
+    }
+
     /// Fetches one partition of this node for the client that waits on `client`, and has seen the partition's
     /// last stable offset and high watermark at `seen`.
     pub(crate) async fn fetch_shared(

@@ -218,7 +218,10 @@ impl<B: IoBackend> WatchedFetches<B> {
         {
             let one = &self.partitions[&raft_group];
             let (place, seen) = ((self.shards[shard].id, one.part), [one.last_stable, one.high_watermark]);
-            let result = self.core.fetch_shared(place, bounds, &self.changes, seen).await;
+            let result = match self.core.fetch_cached(place, bounds) {
+                Some(found) => Ok(found),
+                None => self.core.fetch_shared(place, bounds, &self.changes, seen).await,
+            };
             self.record(&unread, [result], false, &mut reads);
         } else if is_direct {
             let shard = self.shards[unread[0].0].id;

@@ -1,7 +1,7 @@
 //! The interface between the router and the code that serves a shard's requests.
 
 use crate::kinds::{AnyRequest, AnyResponse};
-use crate::request::AppendsDone;
+use crate::request::{AppendsDone, FetchPart, FetchedPart};
 use crate::router::shutting_down;
 use bytes::BytesMut;
 use flumen_engine::oneshot::Receiver;
@@ -25,6 +25,10 @@ pub trait RequestHandler<B: IoBackend> {
     /// Proposes a batch, after all that were passed here or to [`RequestHandler::handle`] before. The sink
     /// may get its result before this returns.
     fn propose(&self, proposal: Proposal);
+
+    /// The result of a fetch of one partition that waits for any record, if such records are in memory and
+    /// are the same at each isolation level. Otherwise the caller must send a [`Fetch`](crate::Fetch).
+    fn fetch_cached(&self, part: FetchPart) -> Option<FetchedPart>;
 
     /// Rejects further appends and completes all waiting fetches.
     fn close(&self);

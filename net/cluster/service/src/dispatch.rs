@@ -5,7 +5,9 @@ use crate::ShardService;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error};
-use flumen_rpc::{AnyRequest, AnyResponse, PendingResponse, Proposal, RequestHandler};
+use flumen_rpc::{
+    AnyRequest, AnyResponse, FetchPart, FetchedPart, PendingResponse, Proposal, RequestHandler,
+};
 use std::future::ready;
 use std::rc::Rc;
 
@@ -73,6 +75,10 @@ impl<B: IoBackend> RequestHandler<B> for ShardService<B> {
 
     fn propose(&self, proposal: Proposal) {
         self.appender.submit(proposal);
+    }
+
+    fn fetch_cached(&self, part: FetchPart) -> Option<FetchedPart> {
+        self.fetches.read_cached(part)
     }
 
     fn close(&self) {

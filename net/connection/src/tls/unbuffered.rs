@@ -145,6 +145,9 @@ impl TlsEngine for Unbuffered {
     }
 
     fn read(&mut self, buf: &mut BytesMut) -> Option<usize> {
+        if self.unread.is_empty() {
+            return self.is_peer_closed.then_some(0);
+        }
         let (now, later) = self.unread.split_at(self.unread.len().min(buf.capacity() - buf.len()));
         let bytes = now.len();
         buf.extend_from_slice(now);

@@ -13,12 +13,12 @@ use crate::handlers::{partition, signed};
 use crate::kafka_code;
 use crate::replica_selector::ReplicaSelector;
 use crate::sessions::Sessions;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use flumen_engine::activity::Traffic;
 use flumen_fetch::{FetchBounds, PartitionRead, REFUSED_WAIT};
 use flumen_io::IoBackend;
 use flumen_kafka::fetch::{FetchPartitionResult, FetchReply, FetchRequest, SessionMode};
-use flumen_kafka::{Api, CurrentLeader, Header, codes};
+use flumen_kafka::{Api, Header, codes};
 use flumen_model::security::QuotaKind;
 use flumen_model::{Code, Result};
 use flumen_rpc::{FetchSource, FetchedPart};
@@ -43,14 +43,14 @@ pub(crate) async fn fetch<B: IoBackend>(
     sessions: &Sessions<B>,
     header: Header,
     body: &[u8],
-) -> Result<Vec<Bytes>> {
+) -> Result<SmallVec<Bytes, 1>> {
     let mut request = FetchRequest::read_over(header, body, context.server.spare_fetches.take())?;
     let (mut session, mut memory) =
         sessions.fetch.take().unwrap_or_else(|| (Box::default(), context.server.session_reservation()));
     let mut routes = sessions.fetch_routes.take().unwrap_or_else(|| FetchRoutes::new(context));
     // After an error, the session and its routes are dropped, and the client starts again with a full fetch.
     if let Err(code) = enter_session(context, &mut session, &mut memory, header.version, &request) {
-        return Ok(FetchReply::new(header, code, 0, 0, 0).finish(&[]));
+        return Ok(empty_reply(header, code, 0, 0));
     }
     // The session has the partitions now, so the next request can use their memory while this one waits.
     let entries = request.topics.iter().map(|topic| 1 + topic.partitions.capacity()).sum();
@@ -62,7 +62,7 @@ pub(crate) async fn fetch<B: IoBackend>(
         if request.session == SessionMode::Create {
             session.set_id(0);
         }
-        FetchReply::new(header, codes::NONE, session.id(), 0, throttle_ms).finish(&[])
+        empty_reply(header, codes::NONE, session.id(), throttle_ms)
     } else {
         let mut fetched = Responses::new();
         let limit = sessions.fetch_size.reserve(context, &session, request.bytes_max);
@@ -80,15 +80,14 @@ pub(crate) async fn fetch<B: IoBackend>(
 
         routes.record_owners(context, bytes);
         session.record_response(&mut fetched);
-        let leaders: Vec<CurrentLeader> = fetched.iter().filter_map(|part| part.leader).collect();
-        let reply =
-            reply(header, request.session, &session, &mut fetched, context.charge(QuotaKind::Fetch, bytes));
-        // The brokers are looked up only if a partition names its new leader (KIP-951).
-        if leaders.is_empty() {
-            reply.finish(&[])
-        } else {
-            reply.finish(&context.brokers().endpoints(leaders))
-        }
+        reply(
+            context,
+            header,
+            request.session,
+            &session,
+            &mut fetched,
+            context.charge(QuotaKind::Fetch, bytes),
+        )
     };
 
     // A session without an id is only a cache, and must not take the memory of a real one.
@@ -274,14 +273,20 @@ fn fit(fetched: &mut [PartitionResponse], bytes_max: usize) {
     }
 }
 
+fn empty_reply(header: Header, error: i16, session: i32, throttle_ms: i32) -> SmallVec<Bytes, 1> {
+    FetchReply::new(header, error, session, 0, throttle_ms, &mut BytesMut::new()).finish(&[])
+}
+
 /// Encodes the changed partitions, or for a full request all in its order.
-fn reply(
+fn reply<B: IoBackend>(
+    context: &RequestContext<B>,
     header: Header,
     mode: SessionMode,
     session: &FetchSession,
     fetched: &mut Responses,
     throttle_ms: i32,
-) -> FetchReply {
+) -> SmallVec<Bytes, 1> {
+    let mut leaders = Vec::new();
     let mut changed = SmallVec::<usize, 4>::new();
     let keys = if let SessionMode::Incremental { .. } = mode {
         // Sorted by topic, so that the response names each once.
@@ -297,7 +302,8 @@ fn reply(
     };
 
     let topics = || keys.chunk_by(|one, next| is_same_topic(session, *one, *next));
-    let mut reply = FetchReply::new(header, codes::NONE, session.id(), topics().count(), throttle_ms);
+    let spare = &mut *context.server.spare_fetch_reply.borrow_mut();
+    let mut reply = FetchReply::new(header, codes::NONE, session.id(), topics().count(), throttle_ms, spare);
     let mut fetched = fetched.iter_mut().peekable();
     let mut unread = PartitionResponse::default();
     for keys in topics() {
@@ -319,10 +325,12 @@ fn reply(
                 log_start,
                 leader: part.leader,
             };
+            leaders.extend(part.leader);
             reply.partition(head, &part.aborted, std::mem::take(&mut part.records));
         }
         reply.end_topic();
     }
     debug_assert!(fetched.next().is_none(), "the results are in the order of the response");
-    reply
+    // The brokers are looked up only if a partition names its new leader (KIP-951).
+    if leaders.is_empty() { reply.finish(&[]) } else { reply.finish(&context.brokers().endpoints(leaders)) }
 }

@@ -29,11 +29,12 @@ use std::rc::Rc;
 const ZSTD_FROM: i16 = 7;
 /// The memory per partition of a request, apart from its batch, until the response is written.
 const ENTRY_BYTES: usize = 256;
-const NO_LOCAL_REPLICA: &str = "this node has no replica of the partition; refresh metadata and retry";
-const NOT_AUTHORIZED: &str = "the ACLs do not allow this client to write to the topic";
 
 /// The response under construction: results by topic and partition.
 type ProduceResults = Vec<(TopicRef, Vec<ProducePartitionResult>)>;
+
+/// The result for a rejected batch. Boxed, so that the checks of a valid one pass small values.
+type Rejection = Box<ProducePartitionResult>;
 
 /// A request from its validation to its response.
 #[derive(Default)]
@@ -42,7 +43,8 @@ pub(crate) struct ProduceState {
     /// Until a routed batch has its result, an error here is why the coordinator has not confirmed its
     /// transaction.
     results: ProduceResults,
-    /// Ordered by shard, and then as in the request.
+    /// Ordered by shard, and then as in the request. Other cores get their batches first, so that they work
+    /// while this one validates its own.
     routes: Vec<Route>,
     encoded: BytesMut,
 }
@@ -50,6 +52,8 @@ pub(crate) struct ProduceState {
 /// The destination of a valid batch, and its indexes in the request and the response.
 #[derive(Clone, Copy)]
 struct Route {
+    /// The shard is on this core.
+    is_local: bool,
     shard: ShardId,
     raft_group: RaftGroupId,
     topic: usize,
@@ -81,7 +85,7 @@ impl<B: IoBackend> Connection<B> {
 
         let throttle_ms = self.context.charge(QuotaKind::Produce, bytes);
         let rights = self.context.access.version();
-        let refused = transaction.as_ref().err().or(acks.as_ref().err());
+        let refused = transaction.as_ref().err().or(acks.as_ref().err()).map(Box::as_ref);
         route_batches(&self.context, header.version, &mut state, refused).await;
         if let Ok(Some((id, producer))) = transaction {
             Box::pin(transactional::join_transaction(
@@ -134,42 +138,42 @@ async fn route_batches<B: IoBackend>(
         parts.reserve_exact(requested.partitions.len());
         for &mut ProducePartition { number, ref mut records } in &mut requested.partitions {
             let known = topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, number));
-            let known = known.map_err(unavailable);
-            let here = known.and_then(|to| {
-                let shard =
-                    context.shard_of(to).map_err(|code| refusal(code, NO_LOCAL_REPLICA.to_owned()))?;
-                Ok((shard, to.raft_group))
-            });
-            let validated = match (all, here) {
+            let here = known.and_then(|to| Ok((context.shard_of(to)?, to.raft_group)));
+            let mut rejection = match (all, here) {
+                (None, Ok((shard, raft_group))) => {
+                    context.traffic.received(context.shard(), raft_group, records);
+                    let validated = match prepare(context, version, needs_keys, records) {
+                        Ok(true) => validate(context, raft_group, needs_keys, records).await.err(),
+                        prepared => prepared.err(),
+                    };
+                    let Some(rejection) = validated else {
+                        let client = || (context.client_id.borrow().clone(), context.peer);
+                        context
+                            .shard()
+                            .jobs()
+                            .retention
+                            .warn_of_future_timestamp(raft_group, records, client);
+                        let is_local = context.router().core_of(shard) == context.router().core();
+                        routes.push(Route { is_local, shard, raft_group, topic: at, partition: parts.len() });
+                        parts.push(without_offsets(number, codes::NONE));
+                        continue;
+                    };
+                    context.traffic.sent(context.shard(), raft_group, Traffic::ERROR);
+                    *rejection
+                }
                 (Some(denied), _) if denied.error == codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => {
-                    Err(denied.clone())
+                    denied.clone()
                 }
-                (_, Err(denied)) if denied.error == codes::TOPIC_AUTHORIZATION_FAILED => Err(denied),
-                (Some(refused), _) => Err(refused.clone()),
-                (None, Ok(to)) => {
-                    context.traffic.received(context.shard(), to.1, records);
-                    let prepared = prepare(context, version, to.1, needs_keys, records).await.map(|()| to);
-                    prepared.inspect_err(|_| context.traffic.sent(context.shard(), to.1, Traffic::ERROR))
-                }
-                (None, refused) => refused,
+                (None, Err(code)) | (_, Err(code @ codes::TOPIC_AUTHORIZATION_FAILED)) => unavailable(code),
+                (Some(refused), _) => refused.clone(),
             };
-            parts.push(match validated {
-                Err(mut refused) => {
-                    refused.keyless_records.truncate(record_errors_left);
-                    refused.keyless_records.shrink_to_fit();
-                    record_errors_left -= refused.keyless_records.len();
-                    ProducePartitionResult { number, ..refused }
-                }
-                Ok((shard, raft_group)) => {
-                    let client = || (context.client_id.borrow().clone(), context.peer);
-                    context.shard().jobs().retention.warn_of_future_timestamp(raft_group, records, client);
-                    routes.push(Route { shard, raft_group, topic: at, partition: parts.len() });
-                    ProducePartitionResult { number, ..refusal(codes::NONE, String::new()) }
-                }
-            });
+            rejection.keyless_records.truncate(record_errors_left);
+            rejection.keyless_records.shrink_to_fit();
+            record_errors_left -= rejection.keyless_records.len();
+            parts.push(ProducePartitionResult { number, ..rejection });
         }
     }
-    routes.sort_by_key(|route| route.shard);
+    routes.sort_by_key(|route| (route.is_local, route.shard));
 }
 
 /// Rejects the batches whose right was revoked while the request waited for validation or memory.
@@ -185,34 +189,39 @@ fn drop_revoked_batches<B: IoBackend>(context: &RequestContext<B>, state: &mut P
     Ok(())
 }
 
-/// Applies Kafka's own rules to a batch, then the log's validation. Resets the base offset, which some
-/// clients do not start at 0 and which the checksum does not cover.
-async fn prepare<B: IoBackend>(
+/// Applies Kafka's own rules to a batch, and returns whether it also needs [`validate`]. Resets the base
+/// offset, which some clients do not start at 0 and which the checksum does not cover.
+fn prepare<B: IoBackend>(
     context: &RequestContext<B>,
     version: i16,
-    raft_group: RaftGroupId,
     needs_keys: bool,
     records: &mut [u8],
-) -> std::result::Result<(), ProducePartitionResult> {
+) -> std::result::Result<bool, Rejection> {
     // The leader rejects a malformed batch, with the error that names its fault.
-    let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
+    let Ok(batch) = BatchView::parse(records) else { return Ok(false) };
     context.profile.record_batch(batch.producer_id().is_some() && !batch.is_transactional());
 
     if batch.compression() == Compression::Zstd && version < ZSTD_FROM {
         let message = format!(
             "zstd requires Produce version {ZSTD_FROM} or later; use a newer client or another codec"
         );
-        return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message));
+        return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message).into());
     }
 
     // The leader checks uncompressed records itself, but never decompresses. Its error also cannot name the
     // records without a key.
     let is_left_to_leader = batch.compression() == Compression::None && !needs_keys;
     flumen_model::batch::assign(records, Offset(0), 0);
-    if is_left_to_leader {
-        return Ok(());
-    }
+    Ok(!is_left_to_leader)
+}
 
+/// Applies the log's validation to the records of a batch.
+async fn validate<B: IoBackend>(
+    context: &RequestContext<B>,
+    raft_group: RaftGroupId,
+    needs_keys: bool,
+    records: &mut [u8],
+) -> std::result::Result<(), Rejection> {
     let refuse = |error: Error| {
         context.metrics().error_sent(&error);
         produced(0, Err(error))
@@ -221,9 +230,9 @@ async fn prepare<B: IoBackend>(
         Ok(keyless) if needs_keys && keyless.is_empty() => uncompressed_keyless(records),
         validated => validated.map_err(refuse)?,
     };
-    keyless.check().map_err(|error| ProducePartitionResult {
-        keyless_records: keyless.into_indexes(),
-        ..refuse(context.shard().partition_name(raft_group).error(error.code, &error.message))
+    keyless.check().map_err(|error| {
+        let refused = refuse(context.shard().partition_name(raft_group).error(error.code, &error.message));
+        Box::new(ProducePartitionResult { keyless_records: keyless.into_indexes(), ..refused })
     })
 }
 
@@ -237,12 +246,14 @@ fn uncompressed_keyless(records: &[u8]) -> KeylessRecords {
 }
 
 #[inline]
-fn acks_of(acks: i16) -> std::result::Result<Acks, ProducePartitionResult> {
+fn acks_of(acks: i16) -> std::result::Result<Acks, Rejection> {
     match acks {
         0 => Ok(Acks::None),
         1 => Ok(Acks::Leader),
         -1 => Ok(Acks::Quorum),
-        other => Err(refusal(codes::INVALID_REQUIRED_ACKS, format!("acks must be 0, 1 or -1, not {other}"))),
+        other => {
+            Err(refusal(codes::INVALID_REQUIRED_ACKS, format!("acks must be 0, 1 or -1, not {other}")).into())
+        }
     }
 }
 
@@ -255,22 +266,33 @@ fn overhead(response: &ProduceResults) -> usize {
     response.iter().map(|(_, parts)| of_topic(parts)).sum()
 }
 
-/// The result for a partition that is unknown, or that the client may not write to.
+/// The result for a partition that is unknown or not on this node, or that the client may not write to.
 fn unavailable(code: i16) -> ProducePartitionResult {
-    let is_denied = code == codes::TOPIC_AUTHORIZATION_FAILED;
-    refusal(code, if is_denied { NOT_AUTHORIZED } else { "the partition does not exist" }.to_owned())
+    let message = match code {
+        codes::TOPIC_AUTHORIZATION_FAILED => "the ACLs do not allow this client to write to the topic",
+        codes::NOT_LEADER_OR_FOLLOWER => {
+            "this node has no replica of the partition; refresh metadata and retry"
+        }
+        _ => "the partition does not exist",
+    };
+    refusal(code, message.to_owned())
+}
+
+#[cold]
+fn refusal(error: i16, message: String) -> ProducePartitionResult {
+    let message = Some(message).filter(|message| !message.is_empty());
+    ProducePartitionResult { message, ..without_offsets(0, error) }
 }
 
 #[inline]
-fn refusal(error: i16, message: String) -> ProducePartitionResult {
-    let message = Some(message).filter(|message| !message.is_empty());
+fn without_offsets(number: i32, error: i16) -> ProducePartitionResult {
     ProducePartitionResult {
-        number: 0,
+        number,
         error,
         base_offset: -1,
         append_time_ms: -1,
         log_start: -1,
-        message,
+        message: None,
         keyless_records: Vec::new(),
         leader: None,
     }

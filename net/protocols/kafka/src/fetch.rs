@@ -9,6 +9,7 @@ use crate::writer::Writer;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::Result;
 use flumen_model::node::transactions::{AbortedTransaction, Isolation};
+use smallvec::SmallVec;
 
 /// The version from which topics are identified by id.
 const IDS_FROM: i16 = 13;
@@ -204,16 +205,27 @@ pub struct FetchPartitionResult {
 
 /// An incremental encoder for a Fetch response: a topic, then its partitions and their records.
 #[derive(Debug)]
-pub struct FetchReply {
+pub struct FetchReply<'a> {
     header: Header,
     writer: Writer,
-    slices: Vec<Bytes>,
+    slices: SmallVec<Bytes, 1>,
+    spare: &'a mut BytesMut,
 }
 
-impl FetchReply {
-    /// Starts a response with `topics` topics. `session` is 0 without a session.
-    pub fn new(header: Header, error: i16, session: i32, topics: usize, throttle_ms: i32) -> FetchReply {
-        let mut out = BytesMut::with_capacity(HEAD_BUFFER_BYTES);
+impl<'a> FetchReply<'a> {
+    /// Starts a response with `topics` topics. `session` is 0 without a session. A small response takes its
+    /// memory from `spare`.
+    #[inline]
+    pub fn new(
+        header: Header,
+        error: i16,
+        session: i32,
+        topics: usize,
+        throttle_ms: i32,
+        spare: &'a mut BytesMut,
+    ) -> FetchReply<'a> {
+        let mut out = std::mem::take(spare);
+        out.reserve(HEAD_BUFFER_BYTES);
         put_header(header, &mut out);
         out.put_i32(throttle_ms);
         if header.version >= 7 {
@@ -222,7 +234,7 @@ impl FetchReply {
         }
         let mut writer = Writer { out, flexible: header.api.is_flexible(header.version) };
         writer.length(topics);
-        FetchReply { header, writer, slices: Vec::new() }
+        FetchReply { header, writer, slices: SmallVec::new(), spare }
     }
 
     /// Starts a topic with `partitions` partitions.
@@ -245,6 +257,10 @@ impl FetchReply {
     ) {
         let version = self.header.version;
         let out = &mut self.writer.out;
+        // A buffer that has been split would grow again from a few bytes.
+        if out.capacity() - out.len() < PARTITION_HEAD_BYTES {
+            out.reserve(HEAD_BUFFER_BYTES);
+        }
         out.put_i32(fetched.number);
         out.put_i16(fetched.error);
         out.put_i64(fetched.high_watermark);
@@ -284,9 +300,14 @@ impl FetchReply {
 
     /// Returns the slices of the response, without the length prefix. `endpoints` lists the leaders that it
     /// names.
-    pub fn finish(mut self, endpoints: &[Endpoint<'_>]) -> Vec<Bytes> {
+    pub fn finish(mut self, endpoints: &[Endpoint<'_>]) -> SmallVec<Bytes, 1> {
         self.writer.endpoints(if self.header.version >= ENDPOINTS_FROM { endpoints } else { &[] });
+        // A later response would pin a buffer that has grown.
+        let is_small = self.slices.is_empty() && self.writer.out.len() <= HEAD_BUFFER_BYTES;
         self.seal();
+        if is_small {
+            *self.spare = self.writer.out;
+        }
         self.slices
     }
 }
@@ -320,7 +341,8 @@ mod tests {
                 ..served
             };
             for (head, records) in [(served, 20_000), (moved, 0)] {
-                let mut reply = FetchReply::new(header, 0, 0, 3, 0);
+                let mut spare = BytesMut::new();
+                let mut reply = FetchReply::new(header, 0, 0, 3, 0, &mut spare);
                 for _ in 0..3 {
                     reply.topic(&topic, 200);
                     for number in 0..200 {

@@ -19,7 +19,7 @@ pub fn kafka_frame(data: &[u8]) {
     match Frame::next(data) {
         Ok(Frame::Whole { bytes }) => {
             assert!(bytes <= data.len(), "the request lies within the input");
-            if let Ok(ParsedHeader::Request { header, body_at, .. }) = parse_header(&data[4..bytes]) {
+            if let Ok(ParsedHeader::Request { header, body_at, .. }) = parse_header(&data[4..bytes], "") {
                 let _ = read_any(header, &data[4 + body_at..bytes]);
             }
         }

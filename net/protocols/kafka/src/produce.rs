@@ -8,7 +8,6 @@ use crate::topic::TopicRef;
 use crate::writer::Writer;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_model::Result;
-use smallvec::SmallVec;
 
 /// The version from which topics are identified by id.
 const IDS_FROM: i16 = 13;
@@ -70,28 +69,24 @@ impl ProduceRequest {
         let transactional_id = reader.text()?.map(str::to_owned);
         let acks = reader.i16()?;
         let _timeout_ms = reader.i32()?;
-        let mut ranges = SmallVec::<_, 32>::new();
         topics.resize_with(reader.count(1)?.unwrap_or(0), ProduceTopic::default);
         for ProduceTopic { topic, partitions } in &mut topics {
             topic.read_over(&mut reader, header.version >= IDS_FROM)?;
             partitions.clear();
             for _ in 0..reader.count(5)?.unwrap_or(0) {
-                partitions.push(ProducePartition { number: reader.i32()?, records: BytesMut::new() });
+                let number = reader.i32()?;
                 let bytes = reader.blob()?.map_or(0, <[u8]>::len);
-                ranges.push((reader.position() - bytes, bytes));
+                let from = reader.position() - bytes;
+                // The reader must not borrow the body while that is split.
+                let paused = reader.continue_in(&[]);
+                body.advance(from);
+                partitions.push(ProducePartition { number, records: body.split_to(bytes) });
+                reader = paused.continue_in(&body);
                 reader.skip_tags()?;
             }
             reader.skip_tags()?;
         }
         reader.skip_tags()?;
-        let mut consumed = 0;
-        for (partition, &(from, bytes)) in
-            topics.iter_mut().flat_map(|topic| &mut topic.partitions).zip(&ranges)
-        {
-            body.advance(from - consumed);
-            partition.records = body.split_to(bytes);
-            consumed = from + bytes;
-        }
         Ok(ProduceRequest { acks, transactional_id, topics })
     }
 }

@@ -28,6 +28,11 @@ impl<'a> Reader<'a> {
         Reader { bytes, at: 0, flexible, memory_left }
     }
 
+    /// Continues in other bytes, with the memory budget that is left.
+    pub(crate) fn continue_in<'b>(self, bytes: &'b [u8]) -> Reader<'b> {
+        Reader { bytes, at: 0, flexible: self.flexible, memory_left: self.memory_left }
+    }
+
     /// Bytes read so far.
     pub(crate) fn position(&self) -> usize {
         self.at
@@ -111,18 +116,24 @@ impl<'a> Reader<'a> {
     /// A string; `None` for null.
     #[inline]
     pub(crate) fn text(&mut self) -> Result<Option<&'a str>> {
-        let Some(length) = self.length(false)? else { return Ok(None) };
-        let text = std::str::from_utf8(self.take(length)?).map_err(|_| malformed("a string is not UTF-8"))?;
-        Ok(Some(text))
+        self.unchecked_text()?.map(text_of).transpose()
+    }
+
+    /// Like [`Reader::text`], without the check for UTF-8. A string that equals a known one needs none.
+    #[inline(always)]
+    pub(crate) fn unchecked_text(&mut self) -> Result<Option<&'a [u8]>> {
+        self.length(false)?.map(|length| self.take(length)).transpose()
     }
 
     /// A byte array; `None` for null.
+    #[inline]
     pub(crate) fn blob(&mut self) -> Result<Option<&'a [u8]>> {
         self.length(true)?.map(|length| self.take(length)).transpose()
     }
 
     /// The element count of an array; `None` for null. That many elements of the minimum size are guaranteed
     /// to remain.
+    #[inline(always)]
     pub(crate) fn count(&mut self, element_bytes_min: usize) -> Result<Option<usize>> {
         self.count_of(element_bytes_min, ELEMENT_BYTES)
     }
@@ -169,6 +180,10 @@ impl<'a> Reader<'a> {
         }
         Ok(())
     }
+}
+
+pub(crate) fn text_of(bytes: &[u8]) -> Result<&str> {
+    std::str::from_utf8(bytes).map_err(|_| malformed("a string is not UTF-8"))
 }
 
 #[cold]

@@ -2,7 +2,7 @@
 //! before all its lengths have been validated.
 
 use crate::api::{Api, ApiRow};
-use crate::reader::{Reader, malformed};
+use crate::reader::{Reader, malformed, text_of};
 use crate::{OldVersion, shape};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::limits::KAFKA_CONTROL_REQUEST_BYTES_MAX;
@@ -74,8 +74,8 @@ pub enum ParsedHeader<'a> {
     Request {
         /// The header.
         header: Header,
-        /// The client id.
-        client: &'a str,
+        /// The client id, unless it is the known one.
+        new_client: Option<&'a str>,
         /// The offset of the body in the frame.
         body_at: usize,
     },
@@ -87,12 +87,13 @@ pub enum ParsedHeader<'a> {
     },
 }
 
-/// Parses the header of a complete request, without its length prefix.
+/// Parses the header of a complete request, without its length prefix. `known_client` is the client id of
+/// the previous request.
 ///
 /// # Errors
 /// [`Code::Unsupported`] for an API or version that is not in the table, [`Code::InvalidRequest`] for a
 /// malformed header. Kafka closes the connection in both cases, since no response can be encoded.
-pub fn parse_header(frame: &[u8]) -> Result<ParsedHeader<'_>> {
+pub fn parse_header<'a>(frame: &'a [u8], known_client: &str) -> Result<ParsedHeader<'a>> {
     let mut reader = Reader::new(frame, false);
     let key = reader.i16()?;
     let version = reader.i16()?;
@@ -112,7 +113,8 @@ pub fn parse_header(frame: &[u8]) -> Result<ParsedHeader<'_>> {
         );
         return Err(Error::new(Code::Unsupported, message));
     }
-    let client = reader.text()?.unwrap_or_default();
+    let client = reader.unchecked_text()?.unwrap_or_default();
+    let new_client = (client != known_client.as_bytes()).then(|| text_of(client)).transpose()?;
     let body_at = match api.is_flexible(version) {
         false => reader.position(),
         true => {
@@ -121,7 +123,7 @@ pub fn parse_header(frame: &[u8]) -> Result<ParsedHeader<'_>> {
             reader.position() + tags.position()
         }
     };
-    Ok(ParsedHeader::Request { header: Header { api, version, correlation }, client, body_at })
+    Ok(ParsedHeader::Request { header: Header { api, version, correlation }, new_client, body_at })
 }
 
 /// The client id of a request that [`parse_header`] has refused, if it is readable.
@@ -144,6 +146,7 @@ pub fn decode<R: Decodable>(header: Header, mut body: Bytes) -> Result<R> {
 }
 
 /// Writes a response header.
+#[inline(always)]
 pub(crate) fn put_header(header: Header, out: &mut BytesMut) {
     out.put_i32(header.correlation);
     // ApiVersions has no tagged fields in its header, so that a client can read it before negotiating

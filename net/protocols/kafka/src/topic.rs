@@ -1,6 +1,6 @@
 //! A topic reference in a request: a name or, since KIP-516, an id. The response uses the same form.
 
-use crate::reader::{Reader, malformed};
+use crate::reader::{Reader, malformed, text_of};
 use crate::writer::Writer;
 use bytes::BufMut;
 use flumen_model::{Result, TopicId};
@@ -32,10 +32,11 @@ impl TopicRef {
             *self = TopicRef::Id(TopicId(reader.uuid()?));
             return Ok(());
         }
-        let name = reader.text()?.ok_or_else(|| malformed("a topic name is null"))?;
+        let name = reader.unchecked_text()?.ok_or_else(|| malformed("a topic name is null"))?;
         match self {
-            TopicRef::Name(old) => name.clone_into(old),
-            TopicRef::Id(_) => *self = TopicRef::Name(name.to_owned()),
+            TopicRef::Name(old) if old.as_bytes() == name => {}
+            TopicRef::Name(old) => text_of(name)?.clone_into(old),
+            TopicRef::Id(_) => *self = TopicRef::Name(text_of(name)?.to_owned()),
         }
         Ok(())
     }

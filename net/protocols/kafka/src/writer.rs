@@ -20,7 +20,7 @@ impl Writer {
     }
 
     /// Writes the length of an array or byte array.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn length(&mut self, length: usize) {
         let length = u32::try_from(length).expect("a response fits a frame");
         match self.flexible {
@@ -42,6 +42,7 @@ impl Writer {
     }
 
     /// Writes an empty list of tagged fields.
+    #[inline(always)]
     pub(crate) fn no_tags(&mut self) {
         if self.flexible {
             self.out.put_u8(0);

@@ -60,30 +60,24 @@ impl<B: IoBackend> PendingProduce<B> {
             durable: Cell::new(received),
             memory: Cell::new(Some(memory)),
         });
-        // Other cores get their batches first, so that they work while this one validates its own.
-        let is_local =
-            |shard| connection.context.router().core_of(shard) == connection.context.router().core();
-        this.shards()
-            .filter(|(shard, _)| !is_local(*shard))
-            .for_each(|(shard, slots)| this.call(shard, slots));
-        this.shards()
-            .filter(|(shard, _)| is_local(*shard))
-            .for_each(|(shard, slots)| this.propose(shard, slots));
+        let mut start = 0;
+        while let Some((Route { is_local, shard, .. }, end)) = this.shard_from(start) {
+            match is_local {
+                true => this.propose(shard, start..end),
+                false => this.call(shard, start..end),
+            }
+            start = end;
+        }
         // The refused batches would pin the receive buffer.
         this.state.borrow_mut().topics.iter_mut().for_each(|topic| topic.partitions.clear());
         this.count_down();
     }
 
-    /// The slots of each shard.
-    fn shards(&self) -> impl Iterator<Item = (ShardId, Range<usize>)> {
-        let mut end = 0;
-        std::iter::from_fn(move || {
-            let state = self.state.borrow();
-            let start = end;
-            let routes = state.routes[start..].chunk_by(|a, b| a.shard == b.shard).next()?;
-            end += routes.len();
-            Some((routes[0].shard, start..end))
-        })
+    /// The route in a slot, and the end of the slots of its shard.
+    fn shard_from(&self, start: usize) -> Option<(Route, usize)> {
+        let state = self.state.borrow();
+        let routes = state.routes[start..].chunk_by(|a, b| a.shard == b.shard).next()?;
+        Some((routes[0], start + routes.len()))
     }
 
     fn take_batch(&self, slot: usize) -> (RaftGroupId, BytesMut) {
@@ -128,7 +122,7 @@ impl<B: IoBackend> PendingProduce<B> {
         self.durable.update(|durable| durable.max(at));
         {
             let state = &mut *self.state.borrow_mut();
-            let Route { shard, raft_group, topic, partition } = state.routes[slot];
+            let Route { shard, raft_group, topic, partition, .. } = state.routes[slot];
             if result.as_ref().is_ok_and(|appended| *appended == PARKED) {
                 self.pause_connection(shard, raft_group);
             }
@@ -160,11 +154,15 @@ impl<B: IoBackend> PendingProduce<B> {
         }));
     }
 
+    #[inline]
     fn count_down(&self) {
-        if self.missing.replace(self.missing.get() - 1) > 1 {
-            return;
+        if self.missing.replace(self.missing.get() - 1) == 1 {
+            self.finish();
         }
+    }
 
+    #[inline(never)]
+    fn finish(&self) {
         // A failure may have to wait for a new leader, and without a response it must close the connection.
         let connection = &self.connection;
         let mut state = self.state.take();
@@ -188,7 +186,8 @@ impl<B: IoBackend> PendingProduce<B> {
         }
 
         // The next request reuses these vectors, and saves their allocations.
-        let entries = state.topics.len() + state.routes.len();
+        let partitions: usize = state.topics.iter().map(|topic| topic.partitions.capacity()).sum();
+        let entries = state.topics.capacity() + partitions;
         connection.context.server.spare_produces.put(state, entries);
     }
 

@@ -1,7 +1,7 @@
 //! The part of Produce that concerns transactions. The connection waits for the coordinator, which keeps the
 //! producer's batches in order and delays no other connection's.
 
-use super::{ProduceState, produced, refusal};
+use super::{ProduceState, Rejection, produced, refusal};
 use crate::context::RequestContext;
 use flumen_io::IoBackend;
 use flumen_kafka::produce::{ProducePartitionResult, ProduceRequest};
@@ -20,7 +20,7 @@ const ADDS_PARTITIONS_FROM: i16 = 12;
 pub(super) fn transaction_of<B: IoBackend>(
     context: &RequestContext<B>,
     request: &mut ProduceRequest,
-) -> Result<Option<(String, ProducerEpoch)>, ProducePartitionResult> {
+) -> Result<Option<(String, ProducerEpoch)>, Rejection> {
     let parts = request.topics.iter().flat_map(|topic| &topic.partitions);
     let mut producers = parts.filter_map(|part| ProducerEpoch::of_transactional(&part.records));
     let Some(producer) = producers.next() else { return Ok(None) };
@@ -40,7 +40,8 @@ pub(super) fn transaction_of<B: IoBackend>(
         false => Err(refusal(
             Code::UnknownTransactionalId.kafka(),
             "the batches of a request must have one producer id".to_owned(),
-        )),
+        )
+        .into()),
     }
 }
 

@@ -120,7 +120,8 @@ fn a_fetch_response_decodes_in_every_version_and_does_not_copy_records() {
     for header in headers(Api::Fetch) {
         let version = header.version;
         let run = Bytes::from(vec![7; 600]);
-        let mut reply = FetchReply::new(header, 0, 0, 1, 250);
+        let mut spare = BytesMut::new();
+        let mut reply = FetchReply::new(header, 0, 0, 1, 250, &mut spare);
         reply.topic(&named(version), 2);
         let part = FetchPartitionResult {
             number: 4,

@@ -32,20 +32,22 @@ fn headers_are_read_in_both_forms() {
         let mut frame = Vec::new();
         written.encode(&mut frame, if header.api.is_flexible(header.version) { 2 } else { 1 }).unwrap();
         let body_at = frame.len();
-        assert_eq!(
-            parse_header(&frame).unwrap(),
-            ParsedHeader::Request { header, client: "clíent", body_at }
-        );
+        for (known, new_client) in [("", Some("clíent")), ("client", Some("clíent")), ("clíent", None)] {
+            assert_eq!(
+                parse_header(&frame, known),
+                Ok(ParsedHeader::Request { header, new_client, body_at })
+            );
+        }
     }
 }
 
 #[test]
 fn a_newer_api_versions_is_recognized_and_other_unknown_requests_are_rejected() {
     let frame = |key: i16, version: i16| [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0; 6]].concat();
-    assert_eq!(parse_header(&frame(18, 99)).unwrap(), ParsedHeader::VersionsOnly { correlation: 0 });
+    assert_eq!(parse_header(&frame(18, 99), "").unwrap(), ParsedHeader::VersionsOnly { correlation: 0 });
     for (key, version) in [(0, 2), (0, 14), (1, 3), (999, 0), (-1, 0), (71, 0)] {
         assert_eq!(
-            parse_header(&frame(key, version)).unwrap_err().code,
+            parse_header(&frame(key, version), "").unwrap_err().code,
             Code::Unsupported,
             "{key} {version}"
         );
