@@ -100,13 +100,15 @@ pub enum BenchCommand {
     Load,
     /// Measure the highest rate of a Kafka broker, and its latency at rising rates.
     ///
-    /// It starts a node with one shard, or loads the PLAINTEXT Kafka listener that --server names: that of
-    /// Flumen, Kafka or Redpanda. It writes only to topics that it creates, verifies every batch, and deletes
-    /// the topics afterwards. The loads for --only are tiny, pipelined, java, large, read and paced.
+    /// It starts a node with one shard, or loads the Kafka listener that --server names: that of Flumen, Kafka
+    /// or Redpanda. --credentials has the TLS settings and the login for that listener. It writes only to
+    /// topics that it creates, verifies every batch, and deletes the topics afterwards. The loads for --only
+    /// are tiny, pipelined, java, large, read and paced.
     #[command(after_help = "\
 Examples:
   flumen bench capacity --html capacity.html
   flumen bench capacity --server kafka1:9092 --replicas 3 --max-bytes 50GB
+  flumen bench capacity --server kafka1:9093 --credentials client.toml --only java --rate 2000
   flumen bench capacity --only java --record-bytes 4KiB --partitions 64 --rounds 3")]
     Capacity(CapacityArgs),
     /// Measure catch-up reads from disk, their effect on producers, and end-to-end latency.
@@ -237,6 +239,9 @@ pub struct CapacityArgs {
     /// brokers at the same rate.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub rate: Option<u32>,
+    /// Start the benchmark's own node with security, and connect with TLS and a SCRAM login.
+    #[arg(long)]
+    pub tls: bool,
 }
 
 fn volume(text: &str) -> Result<u64, &'static str> {

@@ -4,6 +4,7 @@
 
 mod broker;
 mod ledger;
+mod link;
 mod loads;
 mod pacing;
 mod produce;
@@ -20,8 +21,9 @@ use crate::baseline::testbed::on_cpu;
 use crate::error::failed;
 use crate::measure::Watch;
 use crate::report::{Document, MachineInfo, document::utc, units};
-use crate::subject::{Node, Start};
+use crate::subject::{Node, Start, read_credentials};
 use crate::{Launchers, address, plan, sys};
+use flumen_client::Security;
 use flumen_model::error::{Code, Error, Result};
 use loads::Load;
 use pacing::Volume;
@@ -58,6 +60,7 @@ impl Interrupt {
 /// The broker under test.
 struct Subject {
     address: String,
+    security: Security,
     io_backend: &'static str,
     /// The most bytes that the run may write.
     volume: u64,
@@ -68,25 +71,44 @@ struct Subject {
 impl Subject {
     fn open(common: &Common, args: &CapacityArgs, launchers: &Launchers, pins: Pins) -> Result<Subject> {
         if let Some(address) = common.server.clone() {
-            if common.credentials.is_some() {
-                let text = "bench capacity supports neither TLS nor a login; omit --credentials and \
-                            $FLUMEN_CREDENTIALS, and name a PLAINTEXT listener";
-                return Err(Error::new(Code::Unsupported, text));
+            if args.tls {
+                let text = "--tls is for the benchmark's own node; for --server, pass --credentials";
+                return Err(Error::new(Code::InvalidSetting, text));
             }
-            return Ok(Subject { address, io_backend: "the broker's", volume: args.max_bytes, own: None });
+            let security = read_credentials(common.credentials.as_deref())?;
+            let volume = args.max_bytes;
+            return Ok(Subject { address, security, io_backend: "the broker's", volume, own: None });
         }
         let (backend, _) = plan::choose(&launchers.backends, &common.io_backend)?;
+        let nodes = launchers.nodes()?;
         let scratch = ScratchDir::create(&common.dir)?;
         let kafka = address::free(1)?[0];
-        let start = Start::usual(scratch.path().join("node"), pins.server, backend.name());
-        let node = launchers.nodes()?.open(&Start { kafka: Some(kafka), ..start })?;
+        let mut start = Start::usual(scratch.path().join("node"), pins.server, backend.name());
+        start.kafka = Some(kafka);
+        if args.tls {
+            let files = scratch.path().join("security");
+            nodes.init_security(&files)?;
+            start = start.secured(&files);
+        }
+        let node = nodes.open(&start)?;
         let free = sys::free_bytes(scratch.path()).map_err(|e| failed("failed to read the free space", e))?;
         Ok(Subject {
             address: kafka.to_string(),
+            security: start.client_security()?,
             io_backend: backend.name(),
             volume: args.max_bytes.min(free / 2),
             own: Some((node, scratch)),
         })
+    }
+
+    /// The connections' `security.protocol`, as Kafka names it.
+    fn protocol(&self) -> &'static str {
+        match (self.security.has_credentials(), self.security.has_tls()) {
+            (false, false) => "PLAINTEXT",
+            (false, true) => "SSL",
+            (true, false) => "SASL_PLAINTEXT",
+            (true, true) => "SASL_SSL",
+        }
     }
 }
 
@@ -102,7 +124,7 @@ pub(crate) fn run(
     let pins = Pins::choose(&common.cpus.0)?;
     let interrupt = Interrupt::install()?;
     let subject = Subject::open(common, args, launchers, pins)?;
-    let mut topics = Topics::new(&subject.address, args.replicas);
+    let mut topics = Topics::new(&subject.address, subject.security.clone(), args.replicas);
     announce(&subject, &topics, &loads);
     let measured = measure(common, args, &subject, pins, &loads, &mut topics, &interrupt);
     // The topics of the benchmark's own node go with its directory.
@@ -169,6 +191,7 @@ fn measure(
     let own = format!("one shard on CPU {}, journal of {} MiB", pins.server, common.journal_mib);
     document.configuration = [
         ("broker", common.server.clone().unwrap_or(own)),
+        ("security protocol", subject.protocol().to_owned()),
         ("client CPU", pins.client.to_string()),
         ("seconds a part", common.seconds.as_secs_f64().to_string()),
         ("bytes written", volume.used().to_string()),

@@ -19,6 +19,7 @@ pub use secured::Storm;
 
 use crate::drive::Target;
 use crate::measure::ServerCounters;
+use flumen_client::Security;
 use flumen_model::error::{Code, Error, Result};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -174,6 +175,23 @@ impl Start {
             credentials: None,
         }
     }
+
+    /// The same with the `files` of [`Nodes::init_security`], and the admin's login.
+    pub(crate) fn secured(self, files: &Path) -> Start {
+        Start { security: Some(files.join(SECURED_HOST)), credentials: Some(files.join("admin")), ..self }
+    }
+
+    /// The benchmark's TLS settings and login.
+    pub(crate) fn client_security(&self) -> Result<Security> {
+        let security = read_credentials(self.credentials.as_deref())?;
+        // A started node listens on a loopback address of its own, which its certificate does not name.
+        if self.server.is_none() { security.with_server_name(SECURED_HOST) } else { Ok(security) }
+    }
+}
+
+/// The client settings in a file or folder. Without one, the client has neither TLS nor a login.
+pub(crate) fn read_credentials(path: Option<&Path>) -> Result<Security> {
+    path.map_or(Ok(Security::plaintext()), Security::from_file)
 }
 
 /// A source of nodes, implemented by the binary.

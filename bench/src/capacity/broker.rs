@@ -1,13 +1,16 @@
-//! A blocking connection to a Kafka listener, with negotiated API versions.
+//! A blocking connection to a Kafka listener, with negotiated API versions and a login.
 
+use super::link::Link;
 use crate::error::failed;
 use bytes::Bytes;
-use flumen_kafka::client::{Decodable, Encodable, frame, read_response, request};
-use flumen_kafka::messages::TopicName;
-use flumen_kafka::{Api, Header, StrBytes, source};
+use flumen_client::Security;
+use flumen_kafka::client::{Decodable, Encodable, read_response, request};
+use flumen_kafka::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest, TopicName};
+use flumen_kafka::source::{self, ApiVersions, SaslAuthenticate, SaslHandshake, SourceRequest};
+use flumen_kafka::{Api, Header, StrBytes, codes};
 use flumen_model::error::{Code, Error, Result};
+use flumen_sasl::{ClientExchange, Credentials};
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -16,14 +19,19 @@ pub(super) const CLIENT: &str = "flumen-bench";
 pub(super) const REQUEST_TIMEOUT_MS: i32 = 20_000;
 /// The time without a response after which a run fails. The broker's own timeout comes first.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A fetch requests 1 MiB, and the other responses are smaller.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// The remedy for a listener that fails a connection's first requests.
+pub(super) const LISTENER_HINT: &str = "check that the address is a Kafka listener with its port, such as \
+    9092, and that --credentials has the TLS and the login that it needs";
 
 /// The versions that the benchmark implements. All identify topics by name, and those of Produce have fields
 /// at fixed positions.
 fn implemented(api: Api) -> RangeInclusive<i16> {
     match api {
+        Api::ApiVersions => 0..=0,
+        Api::SaslHandshake => 1..=1,
+        Api::SaslAuthenticate => 0..=1,
         Api::Produce => 3..=8,
         Api::Fetch => 10..=11,
         Api::Metadata => 4..=8,
@@ -48,29 +56,61 @@ pub(super) fn response_bytes(prefix: [u8; 4]) -> io::Result<usize> {
 
 /// The error for a code that a broker has returned.
 pub(super) fn refused(action: &str, code: i16) -> Error {
-    Error::new(Code::InvalidRequest, format!("failed to {action}: {}", source::error_name(code)))
+    let text = format!("failed to {action}: {}", source::error_name(code));
+    if code != codes::TOPIC_AUTHORIZATION_FAILED {
+        return Error::new(Code::InvalidRequest, text);
+    }
+    let remedy = "allow the user Create, Write, Read and Delete on the topics flumen-bench-*";
+    Error::new(Code::TopicAuthorizationFailed, format!("{text}; {remedy}"))
 }
 
 /// A connection with one request at a time.
 pub(super) struct Broker {
     pub(super) address: String,
-    pub(super) stream: TcpStream,
+    pub(super) link: Link,
     versions: Vec<(i16, RangeInclusive<i16>)>,
 }
 
 impl Broker {
-    pub(super) fn connect(address: &str) -> Result<Broker> {
-        let stream = dial(address).map_err(|e| failed(format!("failed to connect to {address}"), e))?;
-        let mut broker = Broker { address: address.to_owned(), stream, versions: Vec::new() };
-        let header = Header { api: Api::ApiVersions, version: 0, correlation: 0 };
-        let response = broker.exchange(&frame(header, CLIENT, &[]));
-        let versions = response.and_then(|response| source::decode::<source::ApiVersions>(&response, 0, 0));
-        broker.versions = versions.map_err(|error| {
-            let remedy = "the listener needs TLS or does not speak Kafka's protocol; name a PLAINTEXT Kafka \
-                          listener with its port, such as 9092";
-            Error::new(Code::Unsupported, format!("{}; {remedy}", error.message))
-        })?;
+    pub(super) fn connect(address: &str, security: &Security) -> Result<Broker> {
+        let credentials = security.credentials_for(address)?;
+        let link = Link::connect(address, security, RESPONSE_TIMEOUT)?;
+        let versions = vec![(Api::ApiVersions.row().key, implemented(Api::ApiVersions))];
+        let mut broker = Broker { address: address.to_owned(), link, versions };
+        broker.versions = broker
+            .call_untrusted::<ApiVersions>(&ApiVersionsRequest::default())
+            .map_err(|error| Error::new(Code::Unsupported, format!("{}; {LISTENER_HINT}", error.message)))?;
+        if let Some(credentials) = credentials {
+            broker.log_in(&credentials).map_err(|error| {
+                Error::new(error.code, format!("failed to log in at {address}: {}", error.message))
+            })?;
+        }
         Ok(broker)
+    }
+
+    /// Each measurement has new connections, so a login is never renewed.
+    fn log_in(&mut self, credentials: &Credentials) -> Result<()> {
+        let mechanism = credentials.mechanism().name();
+        let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
+        SaslHandshake(mechanism).check(self.call_untrusted::<SaslHandshake>(&handshake)?)?;
+        let (mut exchange, first) = ClientExchange::start(credentials, flumen_tls::random_bytes());
+        let mut next = Some(first);
+        while let Some(step) = next {
+            let step = SaslAuthenticateRequest::default().with_auth_bytes(step.into());
+            let (challenge, _) = SaslAuthenticate::check(self.call_untrusted::<SaslAuthenticate>(&step)?)?;
+            next = exchange.step(&challenge)?;
+        }
+        Ok(())
+    }
+
+    /// A call to a peer that may be no broker. The decoder of `R` uses bounded memory.
+    fn call_untrusted<R: SourceRequest>(&mut self, body: &impl Encodable) -> Result<R::Response> {
+        let header = self.header(R::API)?;
+        source::decode::<R>(
+            &self.exchange(&request(header, CLIENT, body))?,
+            header.version,
+            header.correlation,
+        )
     }
 
     /// The header for the newest version that both sides implement.
@@ -94,11 +134,12 @@ impl Broker {
     /// Sends an encoded request, and returns the response without its length prefix.
     pub(super) fn exchange(&mut self, request: &[u8]) -> Result<Bytes> {
         let mut exchange = || {
-            self.stream.write_all(request)?;
+            self.link.write_all(request)?;
+            self.link.flush()?;
             let mut prefix = [0; 4];
-            self.stream.read_exact(&mut prefix)?;
+            self.link.read_exact(&mut prefix)?;
             let mut response = vec![0; response_bytes(prefix)?];
-            self.stream.read_exact(&mut response).map(|()| Bytes::from(response))
+            self.link.read_exact(&mut response).map(|()| Bytes::from(response))
         };
         exchange().map_err(|error| no_response(&self.address, error))
     }
@@ -114,25 +155,13 @@ pub(super) fn no_response(address: &str, error: io::Error) -> Error {
     failed(format!("failed to get a response from {address}"), error)
 }
 
-fn dial(address: &str) -> io::Result<TcpStream> {
-    let mut connected = Err(io::Error::other("the name has no address"));
-    for address in address.to_socket_addrs()? {
-        connected = connected.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
-    }
-    let stream = connected?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-    stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
-    Ok(stream)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::net::TcpListener;
 
     #[test]
-    fn a_tls_alert_is_reported_as_a_listener_that_needs_tls() {
+    fn a_tls_alert_is_reported_with_the_flag_for_tls() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let alert = std::thread::spawn(move || {
@@ -140,8 +169,8 @@ mod tests {
             stream.write_all(&[21, 3, 3, 0, 2, 2, 80]).unwrap();
             stream
         });
-        let error = Broker::connect(&address).err().unwrap();
-        assert!(error.message.contains("needs TLS"), "{error}");
+        let error = Broker::connect(&address, &Security::plaintext()).err().unwrap();
+        assert!(error.message.contains("--credentials has the TLS"), "{error}");
         alert.join().unwrap();
     }
 }

@@ -14,6 +14,15 @@ const CRC: Range<usize> = 17..21;
 /// The serial number at the end of the last value, and that record's count of headers.
 const TAIL_BYTES: usize = 8 + 1;
 
+/// How much of a fetched batch is compared with the template.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Comparison {
+    /// Its size and its count of records, which takes the same time for any size.
+    Size,
+    /// Also every byte of its records.
+    Contents,
+}
+
 /// An encoded batch.
 pub(super) struct Template {
     pub(super) bytes: Bytes,
@@ -46,9 +55,13 @@ impl Template {
     }
 
     /// The serial number of a batch, if its records are otherwise those of the template.
-    pub(super) fn serial_of(&self, batch: &BatchView<'_>) -> Option<u64> {
+    pub(super) fn serial_of(&self, batch: &BatchView<'_>, comparison: Comparison) -> Option<u64> {
         let same = &self.bytes[BATCH_HEADER_BYTES..self.bytes.len() - TAIL_BYTES];
-        let [serial @ .., 0] = batch.payload().strip_prefix(same)? else { return None };
+        let tail = match comparison {
+            Comparison::Size => batch.payload().get(same.len()..)?,
+            Comparison::Contents => batch.payload().strip_prefix(same)?,
+        };
+        let [serial @ .., 0] = tail else { return None };
         let serial = u64::from_be_bytes(serial.try_into().ok()?);
         (batch.record_count() == self.records).then_some(serial)
     }
@@ -86,12 +99,15 @@ mod tests {
         let mut copy = template.bytes.to_vec();
         template.stamp(&mut copy, 77);
         BatchView::parse(&copy).unwrap().check_crc().unwrap();
-        assert_eq!(template.serial_of(&BatchView::parse(&copy).unwrap()), Some(77));
+        let serial = |bytes: &[u8], how| template.serial_of(&BatchView::parse(bytes).unwrap(), how);
+        assert_eq!([Comparison::Size, Comparison::Contents].map(|how| serial(&copy, how)), [Some(77); 2]);
         for at in BATCH_HEADER_BYTES..copy.len() {
             let mut changed = copy.clone();
             changed[at] ^= 1;
-            assert_ne!(template.serial_of(&BatchView::parse(&changed).unwrap()), Some(77), "{at}");
+            assert_ne!(serial(&changed, Comparison::Contents), Some(77), "{at}");
         }
+        let longer = Template::new(&Load { record_bytes: 9, ..load }, UnixMillis(5)).unwrap();
+        assert_eq!(serial(&longer.bytes, Comparison::Size), None);
     }
 
     #[test]

@@ -70,7 +70,7 @@ impl<'a> Producers<'a> {
         let mut poller = Poller::new(interrupt)?;
         let mut connections = Vec::new();
         for (leader, partitions) in routes {
-            let broker = Broker::connect(leader)?;
+            let broker = Broker::connect(leader, &placement.security)?;
             let encoded = client::request(broker.header(Api::Produce)?, CLIENT, &request);
             assert!(encoded.ends_with(&template.bytes), "these versions end with the batch");
             let mut socket = poller.add(broker)?;

@@ -2,7 +2,7 @@
 
 use super::Interrupt;
 use super::broker::{Broker, CLIENT, RESPONSE_TIMEOUT, refused, topic_name};
-use super::ledger::{Ledger, Template};
+use super::ledger::{Comparison, Ledger, Template};
 use super::loads::{self, Load};
 use super::pacing::Tally;
 use super::sockets::{Poller, Socket, TICK};
@@ -83,7 +83,7 @@ impl<'a> Consumers<'a> {
         let mut connections = Vec::new();
         for (leader, mut partitions) in loads::connections(CONSUMERS.min(acked.len()), &placement.leaders) {
             partitions.retain(|partition| acked[*partition].batches > 0);
-            let broker = Broker::connect(leader)?;
+            let broker = Broker::connect(leader, &placement.security)?;
             let header = broker.header(Api::Fetch)?;
             connections.push(Connection { socket: poller.add(broker)?, header, partitions });
         }
@@ -92,7 +92,13 @@ impl<'a> Consumers<'a> {
     }
 
     /// Reads all acknowledged offsets. Fails unless they hold exactly the acknowledged batches.
-    pub(super) fn run(mut self, mut poller: Poller<'_>, load: &Load, template: &Template) -> Result<Tally> {
+    pub(super) fn run(
+        mut self,
+        mut poller: Poller<'_>,
+        load: &Load,
+        template: &Template,
+        comparison: Comparison,
+    ) -> Result<Tally> {
         let began = Instant::now();
         let mut last_batch = began;
         let mut tally = Tally::default();
@@ -109,7 +115,7 @@ impl<'a> Consumers<'a> {
                 socket.flush()?;
                 socket.receive(|response| {
                     let (bytes, throttle_ms) = fetched(*header, self.topic, partition, response)?;
-                    let batches = enter(bytes, template, &mut self.read[partition])
+                    let batches = enter(bytes, template, comparison, &mut self.read[partition])
                         .map_err(|error| mismatch(self.topic, partition, &error.message))?;
                     let records = batches * u64::from(load.records);
                     tally.add(began.elapsed(), records, batches * load.payload_bytes(), throttle_ms);
@@ -151,11 +157,11 @@ impl<'a> Consumers<'a> {
 }
 
 /// Enters the whole batches of a response into a ledger, and returns their number.
-fn enter(mut bytes: &[u8], template: &Template, read: &mut Ledger) -> Result<u64> {
+fn enter(mut bytes: &[u8], template: &Template, comparison: Comparison, read: &mut Ledger) -> Result<u64> {
     let before = read.batches;
     while let Some(batch) = BatchView::peek(bytes)? {
         let offsets = batch.base_offset().0..batch.next_offset().0;
-        let serial = template.serial_of(&batch).filter(|_| offsets.start >= read.offsets.end);
+        let serial = template.serial_of(&batch, comparison).filter(|_| offsets.start >= read.offsets.end);
         let changed =
             || Error::new(Code::Corrupt, format!("the batch at {offsets:?} is changed or repeated"));
         read.add(offsets.clone(), serial.ok_or_else(changed)?);

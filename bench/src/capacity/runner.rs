@@ -1,7 +1,7 @@
 //! The order of a run: rounds of every load at its capacity, and then each load at rising shares of that.
 
 use super::Interrupt;
-use super::ledger::Template;
+use super::ledger::{Comparison, Template};
 use super::loads::{LARGE, Load, PACED, READ};
 use super::pacing::{Pace, Tally, Volume};
 use super::produce::Producers;
@@ -85,18 +85,22 @@ impl Runner<'_> {
         let (producers, poller) =
             Producers::connect(load, &placement, &template, timing, &mut self.volume, self.interrupt)?;
         let (produced, acked) = accounted(&self.watch, &self.pids, || producers.run(poller))?;
-        let (consumers, poller) = Consumers::connect(&placement, &acked, self.interrupt)?;
-        let (read, ()) =
-            accounted(&self.watch, &self.pids, || Ok((consumers.run(poller, load, &template)?, ())))?;
         if self.volume.is_exhausted() {
             self.results.cut_short(&part.name);
         }
         self.results.add(part, produced);
+        let connect = || Consumers::connect(&placement, &acked, self.interrupt);
+        // A comparison of every byte would make the client the limit, so the timed read is a pass of its own.
         if load.name == LARGE && part.step.is_none() && self.common.wants(&[READ]) {
-            let about = format!("the records of {LARGE}, 1 MiB a fetch, each compared with what was sent");
-            self.results.add(&PartInfo { name: READ.to_owned(), about, ..part.clone() }, read);
+            let (consumers, poller) = connect()?;
+            let fetch = || Ok((consumers.run(poller, load, &template, Comparison::Size)?, ()));
+            let (read, ()) = accounted(&self.watch, &self.pids, fetch)?;
+            let about = format!("the records of {LARGE}, 1 MiB a fetch");
+            let info = PartInfo { name: READ.to_owned(), about, pace: Pace::Closed(1), ..part.clone() };
+            self.results.add(&info, read);
         }
-        Ok(())
+        let (consumers, poller) = connect()?;
+        consumers.run(poller, load, &template, Comparison::Contents).map(drop)
     }
 }
 

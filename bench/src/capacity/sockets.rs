@@ -2,13 +2,13 @@
 
 use super::Interrupt;
 use super::broker::{Broker, RESPONSE_TIMEOUT, no_response, response_bytes};
+use super::link::Link;
 use crate::error::failed;
 use crate::sys;
 use flumen_model::error::{Code, Error, Result};
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ const PREFIX_BYTES: usize = 4;
 /// A connection that writes one request at a time.
 pub(super) struct Socket {
     address: String,
-    stream: TcpStream,
+    link: Link,
     /// The current request. Change it only while [`Socket::flush`] returns true.
     pub(super) request: Vec<u8>,
     unsent: usize,
@@ -38,27 +38,31 @@ impl Socket {
 
     /// Writes as much as the kernel takes, and returns whether the whole request is sent.
     pub(super) fn flush(&mut self) -> Result<bool> {
-        while self.unsent > 0 {
-            match self.stream.write(&self.request[self.request.len() - self.unsent..]) {
-                Ok(bytes) => self.unsent -= bytes,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
-                Err(error) => return Err(no_response(&self.address, error)),
+        let mut write = || {
+            while self.unsent > 0 {
+                self.unsent -= self.link.write(&self.request[self.request.len() - self.unsent..])?;
             }
+            self.link.flush()
+        };
+        match write() {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
+            Err(error) => Err(no_response(&self.address, error)),
         }
-        Ok(true)
     }
 
     /// Passes each response that has arrived to `each`, without its length prefix.
     pub(super) fn receive(&mut self, mut each: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         loop {
-            match self.stream.read(&mut self.input[self.filled..]) {
+            match self.link.read(&mut self.input[self.filled..]) {
                 Ok(0) => return Err(no_response(&self.address, io::ErrorKind::UnexpectedEof.into())),
                 Ok(bytes) => self.filled += bytes,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(no_response(&self.address, error)),
             }
-            // A short read has emptied the socket, which edge-triggered polling needs.
-            let is_drained = self.filled < self.input.len();
+            // A short read has emptied the socket, which edge-triggered polling needs. TLS returns one record
+            // at a time.
+            let is_drained = self.filled < self.input.len() && !self.link.has_tls();
             let mut used = 0;
             while let Some(prefix) = self.input[used..self.filled].first_chunk() {
                 let bytes =
@@ -103,13 +107,13 @@ impl<'a> Poller<'a> {
     }
 
     /// Takes over a connection. Sockets are numbered in the order of these calls.
-    pub(super) fn add(&mut self, Broker { address, stream, .. }: Broker) -> Result<Socket> {
-        stream.set_nonblocking(true).map_err(poll_failed)?;
+    pub(super) fn add(&mut self, Broker { address, link, .. }: Broker) -> Result<Socket> {
+        link.socket().set_nonblocking(true).map_err(poll_failed)?;
         let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT | epoll::EventFlags::ET;
-        epoll::add(&self.epoll, &stream, epoll::EventData::new_u64(self.sockets), flags)
+        epoll::add(&self.epoll, link.socket(), epoll::EventData::new_u64(self.sockets), flags)
             .map_err(|e| poll_failed(e.into()))?;
         self.sockets += 1;
-        Ok(Socket { address, stream, request: Vec::new(), unsent: 0, input: vec![0; INPUT_BYTES], filled: 0 })
+        Ok(Socket { address, link, request: Vec::new(), unsent: 0, input: vec![0; INPUT_BYTES], filled: 0 })
     }
 
     /// Waits up to `wait` or a [`TICK`], and returns the numbers of the ready sockets.

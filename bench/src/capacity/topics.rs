@@ -2,9 +2,10 @@
 //! in any request.
 
 use super::Interrupt;
-use super::broker::{Broker, REQUEST_TIMEOUT_MS, RESPONSE_TIMEOUT, refused, topic_name};
+use super::broker::{Broker, LISTENER_HINT, REQUEST_TIMEOUT_MS, RESPONSE_TIMEOUT, refused, topic_name};
 use super::loads::Load;
 use super::read;
+use flumen_client::Security;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::metadata_request::MetadataRequestTopic;
 use flumen_kafka::messages::{
@@ -22,17 +23,19 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Whatever its defaults are, the broker must accept records without keys, and store the batches unchanged.
 const SETTINGS: [(&str, &str); 2] = [("cleanup.policy", "delete"), ("compression.type", "producer")];
 
-/// Where a topic's partitions are.
+/// Where a topic's partitions are, and how to connect there.
 pub(super) struct Placement {
     pub(super) topic: String,
     /// The address of each partition's leader.
     pub(super) leaders: Vec<String>,
+    pub(super) security: Security,
     replicas: usize,
 }
 
 /// One topic for each load.
 pub(super) struct Topics {
     bootstrap: String,
+    security: Security,
     prefix: String,
     replicas: i16,
     /// The topics that this run has created, or may have.
@@ -40,9 +43,10 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    pub(super) fn new(bootstrap: &str, replicas: Option<i16>) -> Topics {
+    pub(super) fn new(bootstrap: &str, security: Security, replicas: Option<i16>) -> Topics {
         Topics {
             bootstrap: bootstrap.to_owned(),
+            security,
             prefix: format!("flumen-bench-{:016x}-", u64::from_le_bytes(flumen_tls::random_bytes())),
             replicas: replicas.unwrap_or(DEFAULT_REPLICAS),
             created: Vec::new(),
@@ -76,9 +80,11 @@ impl Topics {
             if result.error_code != REQUEST_TIMED_OUT {
                 self.created.pop();
             }
-            let error = refused(&format!("create topic {name}"), result.error_code);
-            let detail = result.error_message.as_deref().unwrap_or_default();
-            return Err(Error::new(error.code, format!("{} {detail}", error.message).trim_end().to_owned()));
+            let mut error = refused(&format!("create topic {name}"), result.error_code);
+            if let Some(detail) = result.error_message.as_deref().filter(|detail| !detail.is_empty()) {
+                error.message += &format!("; the broker says: {detail}");
+            }
+            return Err(error);
         }
         // A new topic reaches the metadata and the leaders some time after the response.
         let deadline = Instant::now() + RESPONSE_TIMEOUT;
@@ -91,7 +97,7 @@ impl Topics {
                     return Err(Error::new(Code::InvalidReplication, text));
                 }
                 Ok(placement) => return Ok(placement.replicas),
-                Err(error) if Instant::now() > deadline => return Err(error),
+                Err(error) if Instant::now() > deadline || is_denial(&error) => return Err(error),
                 Err(_) => std::thread::sleep(RETRY_DELAY),
             }
         }
@@ -101,6 +107,9 @@ impl Topics {
     pub(super) fn placement(&self, load: &Load) -> Result<Placement> {
         let name = format!("{}{}", self.prefix, load.name);
         let metadata = self.metadata(Some(&name))?;
+        if let Some(topic) = metadata.topics.iter().find(|topic| topic.error_code != codes::NONE) {
+            return Err(refused(&format!("describe topic {name}"), topic.error_code));
+        }
         let partitions = metadata.topics.first().map_or(&[][..], |topic| &topic.partitions);
         let leader = |number| {
             let partition = partitions.iter().find(|partition| partition.partition_index == number);
@@ -110,7 +119,12 @@ impl Topics {
             })
         };
         let leaders = (0..load.partitions as i32).map(leader).collect::<Result<_>>()?;
-        Ok(Placement { topic: name, leaders, replicas: partitions[0].replica_nodes.len() })
+        Ok(Placement {
+            topic: name,
+            leaders,
+            security: self.security.clone(),
+            replicas: partitions[0].replica_nodes.len(),
+        })
     }
 
     /// Deletes the topics that this run has created. The error names those that remain.
@@ -146,7 +160,8 @@ impl Topics {
 
     fn controller(&self) -> Result<Broker> {
         let metadata = self.metadata(None)?;
-        Broker::connect(address_of(&metadata, metadata.controller_id).as_ref().unwrap_or(&self.bootstrap))
+        let controller = address_of(&metadata, metadata.controller_id);
+        Broker::connect(controller.as_ref().unwrap_or(&self.bootstrap), &self.security)
     }
 
     fn metadata(&self, topic: Option<&str>) -> Result<MetadataResponse> {
@@ -154,16 +169,18 @@ impl Topics {
         let request = MetadataRequest::default()
             .with_topics(Some(Vec::from_iter(topic)))
             .with_allow_auto_topic_creation(false);
+        let mut broker = Broker::connect(&self.bootstrap, &self.security)?;
         // A SASL listener serves ApiVersions, and closes the connection at any other request before a login.
-        Broker::connect(&self.bootstrap)?.call(Api::Metadata, &request).map_err(|error| match error.code {
-            Code::Closed => {
-                let remedy = "the listener probably needs a login, which bench capacity does not support; name \
-                              a PLAINTEXT listener";
-                Error::new(Code::Unsupported, format!("{}; {remedy}", error.message))
-            }
+        broker.call(Api::Metadata, &request).map_err(|error| match error.code {
+            Code::Closed => Error::new(Code::Closed, format!("{}; {LISTENER_HINT}", error.message)),
             _ => error,
         })
     }
+}
+
+/// Whether an error comes from the credentials or the user's rights, which no retry changes.
+fn is_denial(error: &Error) -> bool {
+    matches!(error.code, Code::Tls | Code::AuthenticationFailed | Code::TopicAuthorizationFailed)
 }
 
 fn address_of(metadata: &MetadataResponse, id: BrokerId) -> Option<String> {
@@ -175,7 +192,7 @@ fn address_of(metadata: &MetadataResponse, id: BrokerId) -> Option<String> {
 /// Checks that each partition's leader serves it.
 fn probe(placement: &Placement) -> Result<()> {
     for (leader, partitions) in super::loads::connections(1, &placement.leaders) {
-        let mut broker = Broker::connect(leader)?;
+        let mut broker = Broker::connect(leader, &placement.security)?;
         let header = broker.header(Api::Fetch)?;
         for partition in partitions {
             let response =

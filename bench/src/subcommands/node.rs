@@ -6,7 +6,7 @@ use crate::baseline::backend::BackendBaseline;
 use crate::measure::Part;
 use crate::plan::Environment;
 use crate::subject::parts::NodeUnderTest;
-use crate::subject::{Clients, Load, Nodes, SECURED_HOST, Start, Until};
+use crate::subject::{Clients, Load, Nodes, Start, Until};
 use flumen_model::error::{Code, Error, Result};
 use std::path::Path;
 use std::sync::Arc;
@@ -76,11 +76,7 @@ pub fn open_secured(
     common: &Common,
     nodes: &Arc<dyn Nodes>,
 ) -> Result<NodeUnderTest> {
-    let start = Start {
-        security: Some(files.join(SECURED_HOST)),
-        credentials: Some(files.join("admin")),
-        ..start(name, &environment.backend, environment, common)?
-    };
+    let start = start(name, &environment.backend, environment, common)?.secured(files);
     let mut node = nodes.open(&start)?;
     node.switch_to_user(other_acls)?;
     let subject =

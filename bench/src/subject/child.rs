@@ -2,16 +2,13 @@
 //! killed with SIGKILL at the end. The binary supplies the command, so this module knows no flags.
 
 use super::native::NativeNode;
-use super::{
-    IdleConnections, Load, Node, Nodes, Reader, SECURED_HOST, Start, Storm, needs_own_node, secured,
-};
+use super::{IdleConnections, Load, Node, Nodes, Reader, Start, Storm, needs_own_node, secured};
 use crate::address;
 use crate::drive::Target;
 use crate::error::failed;
 use crate::measure::ServerCounters;
 use crate::measure::accounts::resident_bytes;
 use crate::sys;
-use flumen_client::Security;
 use flumen_model::ShardId;
 use flumen_model::error::{Code, Error, Result};
 use std::collections::BTreeSet;
@@ -59,16 +56,14 @@ impl ChildNodes {
 
 impl Nodes for ChildNodes {
     fn open(&self, start: &Start) -> Result<Box<dyn Node>> {
-        let security = start.credentials.as_ref().map_or(Ok(Security::plaintext()), Security::from_file)?;
+        let security = start.client_security()?;
         if let Some(address) = &start.server {
             let mut node = NativeNode::connect_secure(address, &security)?;
             let names = node.topic_names()?;
             node.foreign_topics = self.foreign_topics.get_or_init(|| names).clone();
             return Ok(Box::new(node));
         }
-        // The node listens on a loopback address of its own, which its certificate does not name.
         let address = address::free(1)?[0];
-        let security = security.with_server_name(SECURED_HOST)?;
         let mut child = Running::start((self.command)(start, address), start)?;
         let deadline = Instant::now() + TIMEOUT;
         loop {

@@ -212,10 +212,10 @@ impl Security {
         (self.tls.clone(), self.server_name.clone())
     }
 
-    /// The login for such a connection. A local admin token never leaves its node.
+    /// The login for a Kafka connection to `address`. A local admin token never leaves its node.
     #[doc(hidden)]
-    pub fn source_credentials(&self) -> Result<Option<Credentials>> {
-        self.check_destination("a mirror's source")?;
+    pub fn credentials_for(&self, address: &str) -> Result<Option<Credentials>> {
+        self.check_destination(address)?;
         self.has_credentials().then(|| self.credentials()).transpose()
     }
 
@@ -265,6 +265,13 @@ impl Security {
 
     /// Starts a TLS handshake with the node at `host:port`, unless TLS is off.
     pub(crate) fn start_tls(&self, address: Option<&str>) -> Result<Option<TlsStream>> {
+        let Some((config, name)) = self.tls_for(address)? else { return Ok(None) };
+        TlsStream::connect(config, name, address.unwrap_or("the node")).map(Some)
+    }
+
+    /// The TLS configuration, and the name that the certificate at `host:port` must have, unless TLS is off.
+    #[doc(hidden)]
+    pub fn tls_for(&self, address: Option<&str>) -> Result<Option<(Arc<ClientConfig>, ServerName<'static>)>> {
         let Some(config) = &self.tls else { return Ok(None) };
         let name = match (&self.server_name, address) {
             (Some(name), _) => name.clone(),
@@ -275,7 +282,7 @@ impl Security {
                 return Err(Error::new(Code::Tls, message));
             }
         };
-        TlsStream::connect(config.clone(), name, address.unwrap_or("the node")).map(Some)
+        Ok(Some((config.clone(), name)))
     }
 }
 

@@ -36,6 +36,6 @@ impl SourceAccess for MirrorSources {
         check_name("credentials", name)?;
         let security = Security::from_file(self.credentials.join(name).join("client.toml"))?;
         let (tls, server_name) = security.source_tls();
-        Ok(SourceSecurity { tls, server_name, credentials: security.source_credentials()? })
+        Ok(SourceSecurity { tls, server_name, credentials: security.credentials_for("a mirror's source")? })
     }
 }

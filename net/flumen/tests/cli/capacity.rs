@@ -1,14 +1,41 @@
-//! Tests of what `flumen bench capacity` does to a broker that the user names.
+//! Tests of what `flumen bench capacity` does to a broker that the user names, and of its TLS and logins.
 
-use crate::common::{ChildGuard, FLUMEN, Node, assert_output, node, output_text, send_signal, until};
+use crate::common::security::SecuredNode;
+use crate::common::{ChildGuard, FLUMEN, Node, assert_output, flumen, node, output_text, send_signal, until};
 use serde_json::Value;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{Command, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
+/// The shortest run that writes and reads.
+const BRIEF: &str = "--only paced --rate 100 --seconds 0.1 --rounds 1";
 
 fn capacity(node: &Node, flags: &str) -> Command {
     let mut command = Command::new(FLUMEN);
     command.args(["bench", "capacity", "--json", "--server", node.kafka()]).args(flags.split(' '));
     command
+}
+
+fn capacity_as(node: &Node, credentials: &Path, flags: &str) -> Output {
+    capacity(node, flags).arg("--credentials").arg(credentials).output().unwrap()
+}
+
+#[track_caller]
+fn report(output: &Output) -> Value {
+    assert_output(output, 0, "");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+fn part_names(report: &Value) -> Vec<&str> {
+    report["parts"].as_array().unwrap().iter().map(|part| part["name"].as_str().unwrap()).collect()
+}
+
+/// Writes the admin's settings with a password and further lines.
+fn admin_settings(secured: &SecuredNode, password: &str, lines: &str) -> PathBuf {
+    std::fs::write(secured.scratch().join("password"), password).unwrap();
+    let file = secured.scratch().join("client.toml");
+    std::fs::write(&file, format!("username = 'admin'\npassword_file = 'password'\n{lines}")).unwrap();
+    file
 }
 
 /// The name and the number of records of each topic.
@@ -30,7 +57,7 @@ fn a_run_stops_at_its_volume_and_leaves_only_the_topics_of_others() {
     let flags = "--only java,read --partitions 3 --seconds 3600 --max-bytes 2MB";
     let output = capacity(&node, flags).output().unwrap();
     assert_output(&output, 0, "writing at most 2.00 MB");
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let report = report(&output);
     let written: u64 = report["configuration"]["bytes written"].as_str().unwrap().parse().unwrap();
     assert!((1_980_000..=2_000_000).contains(&written), "{written}");
     assert!(report["notes"].to_string().contains("stopped at the volume limit"), "{}", output_text(&output));
@@ -55,4 +82,74 @@ fn an_interrupted_run_deletes_its_topics() {
     send_signal(bench.0.id(), "TERM");
     assert_eq!(bench.0.wait().unwrap().signal(), Some(15));
     assert_eq!(topics(&node), []);
+}
+
+#[test]
+fn a_rate_replaces_the_closed_loops_and_no_steps_omits_the_rising_rates() {
+    let (_directory, node) = node();
+    let run = |flags| {
+        let flags = format!("--only pipelined,paced --partitions 1 --seconds 0.2 --rounds 1 {flags}");
+        report(&capacity(&node, &flags).output().unwrap())
+    };
+    assert_eq!(part_names(&run("--rate 200")), ["pipelined_200", "paced_200"]);
+    assert_eq!(part_names(&run("--no-steps")), ["pipelined", "paced_1000", "paced_5000"]);
+}
+
+#[test]
+fn large_batches_cross_tls_with_each_mechanism_and_the_output_has_no_secret() {
+    let secured = SecuredNode::start();
+    let password = secured.files.admin_password();
+    for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] {
+        let lines = format!("ca = '{}'\nmechanism = '{mechanism}'", secured.files.ca().display());
+        let settings = admin_settings(&secured, &password, &lines);
+        // Two batches in flight exceed the buffers of TLS and of a new socket.
+        let flags = "--only read --partitions 1 --seconds 3600 --max-bytes 18MB";
+        let output = capacity_as(&secured.node, &settings, flags);
+        let report = report(&output);
+        assert_eq!(report["configuration"]["security protocol"], "SASL_SSL");
+        assert!(part_names(&report).contains(&"read"), "{report}");
+        assert!(!output_text(&output).contains(&password));
+    }
+    assert_eq!(topics(&secured.node), []);
+}
+
+#[test]
+fn a_listener_without_tls_takes_a_login() {
+    let secured = SecuredNode::start_with(&["kafka_security=SASL_PLAINTEXT"]);
+    let password = secured.files.admin_password();
+    let run = |lines| capacity_as(&secured.node, &admin_settings(&secured, &password, lines), BRIEF);
+    assert_eq!(report(&run("tls = false"))["configuration"]["security protocol"], "SASL_PLAINTEXT");
+    assert_output(&run("tls = false\nmechanism = 'PLAIN'"), 2, "and not PLAIN");
+    assert_output(&capacity(&secured.node, BRIEF).output().unwrap(), 2, "--credentials");
+    assert_output(&capacity_as(&secured.node, &secured.files.admin(), BRIEF), 2, "failed to use TLS");
+}
+
+#[test]
+fn each_refusal_names_its_remedy_and_the_documented_rights_suffice() {
+    let secured = SecuredNode::start();
+    let SecuredNode { node, files } = &secured;
+    assert_output(&capacity(node, BRIEF).output().unwrap(), 2, "--credentials");
+    assert_output(&capacity(node, "--tls").output().unwrap(), 2, "pass --credentials");
+    let ca = format!("ca = '{}'", files.ca().display());
+    assert_output(&capacity_as(node, &admin_settings(&secured, "wrong", &ca), BRIEF), 2, "login was refused");
+    let other_host = admin_settings(&secured, "unused", &format!("{ca}\nserver_name = 'other.example'"));
+    assert_output(&capacity_as(node, &other_host, BRIEF), 2, "the server's certificate");
+
+    node.ok(&["user", "add", "tester"]);
+    let run = || capacity_as(node, &files.client("tester"), BRIEF);
+    for rights in ["Create,Delete", "Read", "Write"] {
+        assert_output(&run(), 2, "Create, Write, Read and Delete on the topics flumen-bench-*");
+        node.ok(&["acl", "add", "--user", "tester", "--topic", "flumen-bench-*", "--operation", rights]);
+    }
+    assert_output(&run(), 0, "paced_100");
+    assert_eq!(topics(node), []);
+}
+
+#[test]
+fn the_benchmarks_own_node_runs_with_tls() {
+    let directory = tempfile::tempdir().unwrap();
+    let line = format!("bench capacity --json --tls --journal-mib 64 {BRIEF} --dir");
+    let output = flumen(&Vec::from_iter(line.split(' ').chain(directory.path().to_str())));
+    assert_eq!(report(&output)["configuration"]["security protocol"], "SASL_SSL");
+    assert_eq!(directory.path().read_dir().unwrap().count(), 0, "the keys are deleted");
 }

@@ -84,25 +84,15 @@ impl<B: IoBackend> Connection<B> {
     }
 
     async fn log_in(&mut self, credentials: Credentials) -> Result<()> {
-        let mechanism = credentials.mechanism().name();
-        let refused = |message| Err(Error::new(Code::AuthenticationFailed, message));
-        let (error, enabled) = self.call(&SaslHandshake(mechanism)).await?;
-        if error != 0 {
-            return refused(format!(
-                "the listener has the SASL mechanisms [{}], and not {mechanism}; change `mechanism` in the \
-                 credentials",
-                enabled.join(", ")
-            ));
-        }
+        let handshake = SaslHandshake(credentials.mechanism().name());
+        handshake.check(self.call(&handshake).await?)?;
         let (mut exchange, first) = ClientExchange::start(&credentials, flumen_tls::random_bytes());
         let mut next = Ok(Some(first));
         let mut session_ms = 0;
         while let Some(step) = next? {
-            let (error, cause, challenge, lifetime_ms) = self.call(&SaslAuthenticate(step)).await?;
+            let (challenge, lifetime_ms) =
+                SaslAuthenticate::check(self.call(&SaslAuthenticate(step)).await?)?;
             session_ms = lifetime_ms;
-            if error != 0 {
-                return refused(format!("the login was refused: {cause}"));
-            }
             // SCRAM takes milliseconds.
             (next, exchange) = self.backend.compute(move || (exchange.step(&challenge), exchange)).await;
         }

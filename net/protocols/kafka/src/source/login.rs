@@ -1,8 +1,8 @@
 //! The requests that start a connection to a source.
 
 use super::{Decoder, Encoder, SourceRequest};
-use crate::Api;
-use flumen_model::Result;
+use crate::{Api, codes};
+use flumen_model::{Code, Error, Result};
 use std::ops::RangeInclusive;
 
 /// Requests the versions of each API key.
@@ -23,6 +23,21 @@ impl SourceRequest for ApiVersions {
 /// Selects a mechanism. The response has an error code and the enabled mechanisms.
 pub struct SaslHandshake(pub &'static str);
 
+impl SaslHandshake {
+    /// Fails unless the listener has accepted the mechanism.
+    pub fn check(&self, (error, enabled): <Self as SourceRequest>::Response) -> Result<()> {
+        if error == codes::NONE {
+            return Ok(());
+        }
+        let (enabled, mechanism) = (enabled.join(", "), self.0);
+        let message = format!(
+            "the listener has the SASL mechanisms [{enabled}], and not {mechanism}; change `mechanism` in the \
+             credentials"
+        );
+        Err(Error::new(Code::AuthenticationFailed, message))
+    }
+}
+
 impl SourceRequest for SaslHandshake {
     const API: Api = Api::SaslHandshake;
     const VERSIONS: &'static [i16] = &[1];
@@ -40,6 +55,18 @@ impl SourceRequest for SaslHandshake {
 /// One step of a login. The response has an error code, its message, the server's step, and the session's
 /// lifetime in ms or 0 (KIP-368).
 pub struct SaslAuthenticate(pub Vec<u8>);
+
+impl SaslAuthenticate {
+    /// The server's step and the session's lifetime, unless the server has refused the login.
+    pub fn check(
+        (error, cause, step, lifetime_ms): <Self as SourceRequest>::Response,
+    ) -> Result<(Vec<u8>, i64)> {
+        if error != codes::NONE {
+            return Err(Error::new(Code::AuthenticationFailed, format!("the login was refused: {cause}")));
+        }
+        Ok((step, lifetime_ms))
+    }
+}
 
 impl SourceRequest for SaslAuthenticate {
     const API: Api = Api::SaslAuthenticate;
