@@ -133,8 +133,7 @@ fn profile_item(root: &Root, data: &Path, now: Fingerprint, node: &NodeFacts) ->
         "profile",
         "Device profile",
         "measured on this device",
-        "The profile tells the node which durable write method is faster on this device, and its normal \
-         latency.",
+        "The profile tells a new node how many shards the device can serve.",
     );
     if node.later_drives.iter().any(|later| later == data) {
         return item.now("that of the first drive applies").verdict(Verdict::Absent);
@@ -147,8 +146,6 @@ fn profile_item(root: &Root, data: &Path, now: Fingerprint, node: &NodeFacts) ->
     };
     match profile.mismatch(&now) {
         Some(difference) => item.now(difference).verdict(Verdict::Warn).remedy(remedy),
-        None => item
-            .now(format!("{}, durable_write = {}", profile.quality.name(), profile.durable_write().name()))
-            .unless(profile.quality.is_stable(), Verdict::Warn, remedy),
+        None => item.now(profile.quality.name()).unless(profile.quality.is_stable(), Verdict::Warn, remedy),
     }
 }

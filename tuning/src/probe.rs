@@ -3,7 +3,6 @@
 //! that a node is using.
 
 mod buffer;
-mod contended;
 mod disk;
 pub(crate) mod evaluate;
 mod net;
@@ -46,7 +45,7 @@ pub struct Effort {
 impl Effort {
     /// The number of steps that [`probe`] reports.
     pub fn steps(&self) -> u64 {
-        (self.rounds * (write_cases().len() + 5) + 1) as u64
+        (self.rounds * (write_cases().len() + 4) + 1) as u64
     }
 }
 
@@ -54,7 +53,6 @@ impl Effort {
 #[derive(Default)]
 struct Round {
     writes: Vec<Percentiles>,
-    contended: Option<[f64; 2]>,
     sequential_write: f64,
     sequential_read: f64,
     round_trip: Option<Percentiles>,
@@ -92,11 +90,6 @@ pub fn probe(directory: &Path, effort: Effort, step: &mut dyn FnMut(&str)) -> io
     profile.measured_unix_ms =
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     evaluate::conclude(&mut profile, before);
-    if let Some(contended) = rounds.iter().map(|round| round.contended).collect::<Option<Vec<_>>>() {
-        let [dsync, flush] =
-            [0, 1].map(|method| stats::median(contended.iter().map(|both| both[method]).collect()));
-        profile.durable_write_reason += &evaluate::on_busy_cpus(dsync, flush);
-    }
     Ok(profile)
 }
 
@@ -106,8 +99,6 @@ fn round(target: &Target, time: Duration, step: &mut dyn FnMut(&str)) -> io::Res
         round.writes.push(disk::durable_writes(target, case, time)?);
         step(&format!("{} KiB {} depth {}", case.bytes / 1024, case.method.name(), case.depth));
     }
-    round.contended = contended::durable_writes(target, time)?;
-    step("durable writes on busy CPUs");
     round.sequential_write = disk::sequential_write(target, time)?;
     step("sequential write");
     round.sequential_read = disk::sequential_read(target, time)?;

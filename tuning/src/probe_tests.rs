@@ -1,7 +1,6 @@
 //! Tests that run a short probe in the temporary directory, and check its preconditions.
 
 use super::*;
-use crate::profile::Quality;
 use crate::skip::skip;
 
 const SHORT: Effort = Effort { case: Duration::from_millis(1), rounds: 2, file_bytes: 16 << 20 };
@@ -35,14 +34,7 @@ fn a_probe_measures_every_case_in_every_round_and_leaves_no_file() {
     assert!(profile.sequential_write.mib_per_second > 0.0);
     assert!(profile.loopback.round_trip.median.p50 > 0.0);
     assert!(profile.loopback.bandwidth.mib_per_second > 0.0);
-    assert!(!profile.quality_reason.is_empty() && !profile.durable_write_reason.is_empty());
-    assert_eq!(
-        profile.durable_write_reason.contains("on busy CPUs"),
-        flumen_io::ring_backend::preflight().is_ok()
-    );
-    if profile.quality == Quality::Unstable {
-        assert_eq!(profile.durable_write(), DurableWrite::Dsync);
-    }
+    assert!(!profile.quality_reason.is_empty());
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "the file has no name");
 }
 

@@ -214,9 +214,6 @@ pub struct Profile {
     pub quality: Quality,
     /// The reason for `quality`, in one sentence.
     pub quality_reason: String,
-    durable_write: DurableWrite,
-    /// The reason for [`Profile::durable_write`], in one sentence.
-    pub durable_write_reason: String,
     /// The system that was measured.
     pub fingerprint: Fingerprint,
     /// Large direct writes, four in flight, one flush at the end.
@@ -230,21 +227,10 @@ pub struct Profile {
 }
 
 impl Profile {
-    /// The recommended method for durable writes.
-    pub fn durable_write(&self) -> DurableWrite {
-        self.durable_write
-    }
-
     /// The most durable writes per second of any case, unless the results are unstable.
     pub fn durable_writes_per_second(&self) -> Option<u64> {
         let rates = self.write.iter().map(|case| case.latency.median.per_second as u64);
         rates.max().filter(|_| self.quality.is_stable())
-    }
-
-    /// Sets the recommended method for durable writes.
-    pub(crate) fn set_durable_write(&mut self, method: DurableWrite, reason: String) {
-        self.durable_write = method;
-        self.durable_write_reason = reason;
     }
 
     /// A profile with these results, not yet evaluated.
@@ -260,8 +246,6 @@ impl Profile {
             measured_unix_ms: 0,
             quality: Quality::Unstable,
             quality_reason: String::new(),
-            durable_write: DurableWrite::Dsync,
-            durable_write_reason: String::new(),
             fingerprint,
             sequential_write: sequential.0,
             sequential_read: sequential.1,
@@ -324,8 +308,7 @@ pub fn save_profile(directory: &Path, profile: &Profile) -> io::Result<PathBuf> 
     Ok(path)
 }
 
-const HEADER: &str = "# What `flumen tune probe` measured here. A node reads durable_write and compares the \
-    fingerprint.\n\
+const HEADER: &str = "# What `flumen tune probe` measured here. A new node sizes its shards by it.\n\
     # Times are microseconds; each figure is the median of its repeats.\n\n";
 
 #[cfg(test)]

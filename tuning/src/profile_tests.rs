@@ -29,7 +29,6 @@ fn profile(quality: Quality, p50: f64) -> Profile {
     let loopback = Loopback { round_trip: series, bandwidth: bandwidth.clone() };
     let mut profile = Profile::from_results(fingerprint, write, (bandwidth.clone(), bandwidth), loopback);
     profile.quality = quality;
-    profile.set_durable_write(DurableWrite::Flush, "because".to_owned());
     profile
 }
 
@@ -41,7 +40,6 @@ fn a_saved_profile_round_trips() {
     assert_eq!(path, directory.path().join(FILE_NAME));
     let loaded = load_profile(directory.path()).unwrap();
     assert_eq!(loaded, saved);
-    assert_eq!(loaded.durable_write(), DurableWrite::Flush);
 }
 
 #[test]

@@ -120,8 +120,6 @@ fn render_results(profile: &Profile) -> String {
         );
     }
     let _ = writeln!(out, "\nquality: {}: {}", profile.quality.name(), profile.quality_reason);
-    let _ =
-        writeln!(out, "durable_write = {}: {}", profile.durable_write().name(), profile.durable_write_reason);
     out
 }
 

@@ -25,7 +25,8 @@ mod transfer;
 mod wake;
 
 pub use crate::real::affinity::{confine_process, cpus_allowed, cpus_pinnable};
-pub use crate::real::cores::{DsyncMethod, SPIN_ALWAYS, SPIN_DEDICATED};
+pub use crate::real::cores::{SPIN_ALWAYS, SPIN_DEDICATED};
+pub use crate::real::dsync::DsyncMethod;
 pub use backend::CoreBackend;
 pub use buf::CoreBuf;
 pub use channel::{CoreReceiver, CoreRxHalf, CoreSender, CoreTxHalf};

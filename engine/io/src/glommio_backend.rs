@@ -14,7 +14,8 @@ mod stream;
 mod tests;
 
 pub use crate::real::affinity::cpus_allowed;
-pub use crate::real::cores::{DsyncMethod, SPIN_DEDICATED};
+pub use crate::real::cores::SPIN_DEDICATED;
+pub use crate::real::dsync::DsyncMethod;
 pub use backend::GlommioBackend;
 pub use channel::{GlommioReceiver, GlommioRxHalf, GlommioSender, GlommioTxHalf};
 pub use file::{GlommioBuf, GlommioFile};

@@ -7,6 +7,7 @@ pub(crate) mod clock;
 pub(crate) mod compute;
 pub(crate) mod cores;
 pub(crate) mod diagnostics;
+pub(crate) mod dsync;
 pub(crate) mod file_errors;
 pub(crate) mod file_owner;
 pub(crate) mod filesystem;

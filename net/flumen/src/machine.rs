@@ -1,7 +1,7 @@
 //! Construction of the executor that a node or tool runs on. No other module picks an I/O backend.
 
 use flumen_bench::{BackendEntry, Placement};
-use flumen_config::{BackendChoice, Config, CpuProfile, allowed_cpus};
+use flumen_config::{BackendChoice, Config, CpuProfile, DurableChoice, allowed_cpus};
 use flumen_io::any_backend::AnyMachine;
 use flumen_io::executor::{CoreConfig, DsyncMethod, SPIN_ALWAYS};
 #[cfg(feature = "glommio")]
@@ -10,7 +10,6 @@ use flumen_io::plain_backend::PlainMachine;
 use flumen_io::ring_backend::{self, RingMachine};
 use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, Result};
-use flumen_tuning::DurableWrite;
 use std::path::Path;
 use std::time::Duration;
 
@@ -106,15 +105,11 @@ fn best() -> Backend {
 }
 
 /// Creates a node's executor on these CPUs.
-pub(crate) fn for_node(
-    backend: Backend,
-    config: &Config,
-    cpus: &[usize],
-    durable: DurableWrite,
-) -> AnyMachine {
-    let dsync = match durable {
-        DurableWrite::Dsync => DsyncMethod::ODsync,
-        DurableWrite::Flush => DsyncMethod::WriteFlush,
+pub(crate) fn for_node(backend: Backend, config: &Config, cpus: &[usize]) -> AnyMachine {
+    let dsync = match config.durable_write {
+        DurableChoice::Auto => DsyncMethod::ByDrive,
+        DurableChoice::Dsync => DsyncMethod::ODsync,
+        DurableChoice::Flush => DsyncMethod::WriteFlush,
     };
     let spin = match (config.cpu_profile, backend) {
         (CpuProfile::Latency, Backend::Ring | Backend::Plain) => SPIN_ALWAYS,
@@ -146,7 +141,7 @@ pub(crate) fn baseline_backends() -> Vec<BackendEntry> {
 
 fn baseline_config(placement: &Placement) -> CoreConfig {
     let spin = Duration::from_micros(if placement.spins { Config::default().spin_us } else { 0 });
-    CoreConfig { cpus: placement.cpus.clone(), spin, dsync: DsyncMethod::ODsync, read_only: false }
+    CoreConfig { cpus: placement.cpus.clone(), spin, dsync: DsyncMethod::ByDrive, read_only: false }
 }
 
 /// Errors are ignored here; the node reports them when it opens the directory.

@@ -138,11 +138,12 @@ fn launch_sized(
     preflight::check_addresses(config, cpus.len())?;
     preflight::prepare_data_directory(config, &config.data, config.require_existing)?;
     prepare_other_drives(config)?.iter().for_each(|warning| tracing::warn!("{warning}"));
-    let (durable, warning) = config.durable_write();
-    if let Some(warning) = warning {
-        tracing::warn!("{warning}");
+    match config.device_profile() {
+        Ok(Some(profile)) => tracing::info!(quality = profile.quality.name(), "found the device profile"),
+        Ok(None) => {}
+        Err(warning) => tracing::warn!("{warning}"),
     }
-    let machine = machine::for_node(host, config, &cpus, durable);
+    let machine = machine::for_node(host, config, &cpus);
     let node = NodeConfig {
         data: config.data.clone(),
         require_existing: config.require_existing,
@@ -176,7 +177,7 @@ fn launch_sized(
     let observer =
         Arc::new(EventSender { events: sender, work: work.clone(), failed: AtomicBool::new(false) });
     let node_handle = handle.clone();
-    tracing::info!(io_backend = host.name(), ?cpus, shards, ?durable, "starting");
+    tracing::info!(io_backend = host.name(), ?cpus, shards, "starting");
     let thread = std::thread::Builder::new()
         .name("node".to_owned())
         .spawn(move || {

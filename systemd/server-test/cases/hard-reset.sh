@@ -6,7 +6,6 @@ if ((BOOT == 1)); then
     configure 'data = ["/mnt/a/flumen", "/mnt/b/flumen"]' 'shards = 4'
     must flumen service install
     must flumen tune probe --case-ms 10 --rounds 1 --file-mib 16
-    sed -i 's/^durable_write = .*/durable_write = "flush"/' /mnt/a/flumen/device-profile.toml
     # The kernel probes the drives in parallel, so a swap does not always rename them.
     sed -i 's/^name = "nvme.*/name = "nvme9n1"/' /mnt/a/flumen/device-profile.toml
     must systemctl enable --now flumen
@@ -18,5 +17,5 @@ if ((BOOT == 1)); then
     reset_hard
 fi
 expect 'the node starts at boot' within 300 is_serving
-expect 'the profile applies to the renamed drive' prints 'durable=Flush' log
+expect 'the profile applies to the renamed drive' prints 'found the device profile' log
 expect 'every acknowledged record is at its offset' has_all_acks /host/acks -b 127.0.0.1

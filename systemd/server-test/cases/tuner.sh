@@ -16,9 +16,8 @@ expect 'the hidden queue is tuned' eval 'grep -qF "[none]" $queue/scheduler && g
 expect 'no warning remains' eval '! flumen tune check 2>/dev/null | grep -E "^(warn|fail)" | grep -v pressure'
 
 expect 'the probe names the drive' prints "^/mnt/c/flumen on $(basename "$(device c)")" flumen tune probe --case-ms 10 --rounds 1 --file-mib 16
-sed -i 's/^durable_write = .*/durable_write = "flush"/' /mnt/c/flumen/device-profile.toml
 must systemctl start flumen
-expect 'the service uses the profile' prints 'durable=Flush' log
+expect 'the service uses the profile' prints 'found the device profile' log
 shards="$(thread_cpus -l)"
 interrupts="$(for irq in $(ls /sys/class/net/eth0/device/msi_irqs 2>/dev/null); do cat /proc/irq/"$irq"/smp_affinity_list; done | xargs)"
 echo "the shards are on CPUs $shards, and the network interrupts on: $interrupts"

@@ -9,7 +9,7 @@ use super::file::CoreFile;
 use super::listener::CoreListener;
 use super::machine::CoreConfig;
 use super::stream::{CoreParts, CoreStream};
-use crate::real::cores::DsyncMethod;
+use crate::real::dsync::DsyncMethod;
 use crate::real::{blocking, clock, compute, file_errors};
 use crate::traits::{self, Access, Buf, IoBackend, Lock, Mono, PathKind, Space};
 use std::future::Future;

@@ -5,7 +5,7 @@ use super::buf::CoreBuf;
 use super::core::Core;
 use super::transfer::Transfer;
 use crate::check;
-use crate::real::cores::DsyncMethod;
+use crate::real::dsync::DsyncMethod;
 use crate::real::{blocking, file_errors, filesystem};
 use crate::traits::{Access, Buf, Durability, File};
 use bytes::Bytes;
@@ -24,7 +24,8 @@ struct FileState {
     file: Arc<std::fs::File>,
     path: PathBuf,
     access: Access,
-    dsync: Cell<DsyncMethod>,
+    /// A durable write is one operation.
+    uses_dsync: Cell<bool>,
     read_only: bool,
 }
 
@@ -48,16 +49,16 @@ impl CoreFile {
         // Open on a helper thread, which closes the descriptor if the caller has been cancelled.
         let opened = core.helper.call(move || {
             let file = filesystem::open_direct(&owned_path, access)?;
-            let honors_dsync = !access.durable || filesystem::honors_dsync(file.as_raw_fd());
-            io::Result::Ok((file, if honors_dsync { dsync } else { DsyncMethod::WriteFlush }))
+            let uses_dsync = access.durable && dsync.is_one_operation(file.as_raw_fd());
+            io::Result::Ok((file, uses_dsync))
         });
-        let (file, dsync) = opened.await?;
+        let (file, uses_dsync) = opened.await?;
         Ok(CoreFile(Rc::new(FileState {
             core,
             file: Arc::new(file),
             path: path.to_owned(),
             access,
-            dsync: Cell::new(dsync),
+            uses_dsync: Cell::new(uses_dsync),
             read_only,
         })))
     }
@@ -74,7 +75,7 @@ impl CoreFile {
 
     async fn write(&self, buf: CoreBuf, position: u64, durability: Durability) -> (io::Result<()>, CoreBuf) {
         let is_urgent = durability == Durability::Durable;
-        let uses_dsync = durability.is_durable() && self.0.dsync.get() == DsyncMethod::ODsync;
+        let uses_dsync = durability.is_durable() && self.0.uses_dsync.get();
         let mut flags = if uses_dsync { libc::RWF_DSYNC } else { 0 };
         let mut transfer = self.transfer(buf, position);
         while !transfer.is_done() {
@@ -93,7 +94,7 @@ impl CoreFile {
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) if flags != 0 && blocking::is_unsupported(&e) => {
                     flags = 0;
-                    self.0.dsync.set(DsyncMethod::WriteFlush);
+                    self.0.uses_dsync.set(false);
                 }
                 Err(e) => return (self.watch(Err(e)), transfer.buf),
             }

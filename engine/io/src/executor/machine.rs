@@ -2,7 +2,8 @@
 
 use super::backend::CoreBackend;
 use super::core::Core;
-use crate::real::cores::{self, DsyncMethod, StartBarrier};
+use crate::real::cores::{self, StartBarrier};
+use crate::real::dsync::DsyncMethod;
 use crate::traits;
 use std::future::Future;
 use std::io;

@@ -9,7 +9,7 @@ use super::machine::GlommioConfig;
 use super::probe;
 use super::stream::{GlommioParts, GlommioStream};
 use crate::local::Notify;
-use crate::real::cores::DsyncMethod;
+use crate::real::dsync::DsyncMethod;
 use crate::real::{blocking as calls, clock, compute, file_errors};
 use crate::traits::{Access, Buf, Core, IoBackend, Lock, Mono, PathKind, Space};
 use flumen_model::node::limits::BLOCK_BYTES;

@@ -6,7 +6,6 @@ use super::blocking::blocking;
 use super::io_error;
 use crate::check;
 use crate::real::blocking as calls;
-use crate::real::cores::DsyncMethod;
 use crate::real::file_errors;
 use crate::real::filesystem::{self, MissingFeature};
 use crate::real::pool::Pool;
@@ -135,7 +134,8 @@ pub(super) async fn open(backend: GlommioBackend, path: PathBuf, access: Access)
         check::writable(access)?;
     }
     let plain = open_direct(&path, access, 0).await?;
-    let dsync = if access.durable && backend.dsync() == DsyncMethod::ODsync {
+    let (method, fd) = (backend.dsync(), plain.fd());
+    let dsync = if access.durable && blocking(move || method.is_one_operation(fd)).await {
         let again = Access { create: false, create_new: false, ..access };
         Some(open_direct(&path, again, libc::O_DSYNC).await?)
     } else {

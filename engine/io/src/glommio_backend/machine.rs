@@ -6,7 +6,8 @@
 use super::backend::GlommioBackend;
 use super::channel::{GlommioRxHalf, GlommioTxHalf, channel};
 use super::{preflight, probe};
-use crate::real::cores::{self, DsyncMethod, StartBarrier};
+use crate::real::cores::{self, StartBarrier};
+use crate::real::dsync::DsyncMethod;
 use crate::real::retry::retry_on_enomem;
 use crate::traits::{Core, IoBackend, Machine};
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};

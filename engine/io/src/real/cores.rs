@@ -20,16 +20,6 @@ pub const SPIN_DEDICATED: Duration = Duration::from_micros(50);
 /// between polls.
 pub const SPIN_ALWAYS: Duration = Duration::MAX;
 
-/// How a write is made durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DsyncMethod {
-    /// One operation with `O_DSYNC`, or `RWF_DSYNC`. Best on dedicated cores.
-    ODsync,
-    /// A write followed by `fdatasync`: two operations, but their completion needs no worker on this CPU.
-    /// Better on contended CPUs.
-    WriteFlush,
-}
-
 /// Validates the core count, CPU list and spin time.
 pub(crate) fn check(cores: usize, cpus: &[usize], spin: Duration) -> io::Result<()> {
     let invalid = |message: String| Err(io::Error::new(io::ErrorKind::InvalidInput, message));

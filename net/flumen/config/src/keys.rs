@@ -359,8 +359,8 @@ fn machine() -> Vec<Key> {
              as in most containers. auto picks the first of these that can run."),
         key!("" "durable_write", OneOf, durable_write,
             "How writes are made durable. dsync is one operation (O_DSYNC); flush is a write followed \
-             by fdatasync. auto picks the one that `flumen tune probe` found faster, otherwise dsync. \
-             Both are equally safe."),
+             by fdatasync. auto uses dsync on each drive that has FUA or no volatile cache, and flush on \
+             the others, where a busy process can delay dsync. Both are equally safe."),
         key!("" "profile", PathOrAuto, profile,
             "The device profile written by `flumen tune probe`. auto is device-profile.toml in the \
              data directory."),

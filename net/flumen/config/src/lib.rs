@@ -45,7 +45,6 @@ use flumen_model::node::limits::{
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, Result};
 use flumen_node::{Advertised, KafkaListener};
-use flumen_tuning::DurableWrite;
 use keys::{Key, hint_for, keys};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -114,7 +113,7 @@ pub enum BackendChoice {
 /// The configured way to make a write durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DurableChoice {
-    /// The method that the device profile recommends, otherwise O_DSYNC.
+    /// O_DSYNC on a drive that then needs no flush.
     Auto,
     /// A write with O_DSYNC.
     Dsync,
@@ -536,43 +535,24 @@ impl Config {
         listeners.map(|(&listen, advertised)| KafkaListener { listen, advertised }).collect()
     }
 
-    /// The durable write method: the configured one, otherwise the device profile's, otherwise O_DSYNC. The
-    /// second value is a warning to log if the profile is unreadable or belongs to another device.
-    pub fn durable_write(&self) -> (DurableWrite, Option<String>) {
-        match self.durable_write {
-            DurableChoice::Dsync => (DurableWrite::Dsync, None),
-            DurableChoice::Flush => (DurableWrite::Flush, None),
-            DurableChoice::Auto => self.profiled(),
-        }
-    }
-
-    fn profile_file(&self) -> PathBuf {
-        self.profile.clone().unwrap_or_else(|| self.data.join(flumen_tuning::FILE_NAME))
-    }
-
-    fn profiled(&self) -> (DurableWrite, Option<String>) {
-        let file = self.profile_file();
-        let Some(profile) = flumen_tuning::load_profile_file(&file) else {
-            let warning = self.profile.as_ref().map(|file| {
-                format!(
-                    "failed to read the device profile {}: it is missing or in an unknown format; using \
-                     dsync",
-                    file.display()
-                )
-            });
-            return (DurableWrite::Dsync, warning);
+    /// The device profile that applies to the first drive, if it has one.
+    ///
+    /// # Errors
+    /// A warning to log: the configured profile is unreadable, or the profile belongs to another device.
+    pub fn device_profile(&self) -> std::result::Result<Option<flumen_tuning::Profile>, String> {
+        let file = self.profile.clone().unwrap_or_else(|| self.data.join(flumen_tuning::FILE_NAME));
+        let ignored = |cause: &str| {
+            format!("ignoring the device profile {}: {cause}; run `flumen tune probe`", file.display())
         };
-        let now = flumen_tuning::Fingerprint::of_directory(&self.data);
-        match profile.mismatch(&now) {
-            Some(difference) => {
-                let warning = format!(
-                    "the device profile {} does not match this device: {difference}; using dsync until \
-                     `flumen tune probe` is run again",
-                    file.display()
-                );
-                (DurableWrite::Dsync, Some(warning))
-            }
-            None => (profile.durable_write(), None),
+        let Some(profile) = flumen_tuning::load_profile_file(&file) else {
+            return self
+                .profile
+                .as_ref()
+                .map_or(Ok(None), |_| Err(ignored("it is missing or in an unknown format")));
+        };
+        match profile.mismatch(&flumen_tuning::Fingerprint::of_directory(&self.data)) {
+            Some(difference) => Err(ignored(&difference)),
+            None => Ok(Some(profile)),
         }
     }
 }

@@ -323,18 +323,10 @@ fn the_packaged_sample_file_is_current() {
 }
 
 #[test]
-fn durable_write_follows_the_file_then_dsync() {
-    let choice = |text: &str| read(text).unwrap().config.durable_write();
-    assert_eq!(choice("durable_write = \"flush\""), (DurableWrite::Flush, None));
-    assert_eq!(choice("durable_write = \"dsync\""), (DurableWrite::Dsync, None));
-    assert_eq!(
-        choice("data = \"/nowhere\""),
-        (DurableWrite::Dsync, None),
-        "a missing default profile is not an error"
-    );
-    let (method, warning) = choice("profile = \"/nowhere/profile.toml\"");
-    assert_eq!(method, DurableWrite::Dsync);
-    assert!(warning.unwrap().contains("/nowhere/profile.toml"), "a configured profile must exist");
+fn only_a_configured_profile_must_exist() {
+    let profile = |text: &str| read(text).unwrap().config.device_profile();
+    assert_eq!(profile("data = \"/nowhere\""), Ok(None));
+    assert!(profile("profile = \"/nowhere/profile.toml\"").unwrap_err().contains("/nowhere/profile.toml"));
 }
 
 proptest! {

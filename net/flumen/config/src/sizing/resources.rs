@@ -115,8 +115,10 @@ impl Resources {
                 .all()
                 .iter()
                 .all(|path| Fingerprint::of_directory(path).needs_no_flush()),
-            durable_writes_per_second: flumen_tuning::load_profile_file(&config.profile_file())
-                .filter(|profile| profile.mismatch(&stored_on).is_none())
+            durable_writes_per_second: config
+                .device_profile()
+                .ok()
+                .flatten()
                 .and_then(|profile| profile.durable_writes_per_second()),
             directory,
         })
