@@ -58,9 +58,14 @@ impl SendBuffer {
     #[inline]
     fn reserve(&mut self, bytes: usize) {
         if self.pack.capacity() - self.pack.len() < bytes {
-            self.seal();
-            self.pack = BytesMut::with_capacity(PACK_BYTES);
+            self.start_pack();
         }
+    }
+
+    #[cold]
+    fn start_pack(&mut self) {
+        self.seal();
+        self.pack = BytesMut::with_capacity(PACK_BYTES);
     }
 
     #[inline]
@@ -71,18 +76,19 @@ impl SendBuffer {
     }
 
     /// Takes everything that is ready to be written; `None` if there is nothing.
-    #[inline]
+    #[inline(always)]
     pub fn take(&mut self) -> Option<Vec<Bytes>> {
-        self.seal();
-        if self.slices.is_empty() {
+        if self.slices.is_empty() && self.pack.is_empty() {
             return None;
         }
+        self.seal();
         self.bytes = 0;
         let spare = std::mem::take(&mut self.spare);
         Some(std::mem::replace(&mut self.slices, spare))
     }
 
     /// Returns the emptied vector from [`SendBuffer::take`] for reuse.
+    #[inline]
     pub(crate) fn reuse(&mut self, emptied: Vec<Bytes>) {
         self.spare = emptied;
     }

@@ -176,15 +176,32 @@ impl Cache {
     /// Appends to `out` the batches from the one that contains `from` (or the next one) up to the exclusive
     /// `end`, within `bytes_max`. The first batch is returned even if it is larger.
     pub(crate) fn read(&self, from: Offset, end: Offset, bytes_max: usize, out: &mut Vec<Bytes>) {
-        let first = self.batches.partition_point(|batch| batch.last_offset < from.0);
         let mut left = bytes_max;
-        for (i, batch) in self.batches.range(first..).enumerate() {
+        for (i, batch) in self.batches.range(self.position_of(from.0)..).enumerate() {
             if batch.last_offset >= end.0 || (i > 0 && batch.bytes.len() > left) {
                 return;
             }
             left = left.saturating_sub(batch.bytes.len());
             out.push(batch.bytes.clone());
         }
+    }
+
+    /// The position of the first batch with records at or after an offset. Every batch has at least one offset,
+    /// so a consumer near the end searches only the last few, which are still in the CPU's cache.
+    fn position_of(&self, offset: u64) -> usize {
+        let behind = self.batches.back().map_or(0, |last| (last.last_offset + 1).saturating_sub(offset));
+        let mut high = self.batches.len();
+        let mut low = high.saturating_sub(behind as usize);
+        // The first probe is the result if each batch has one record.
+        let mut probe = low;
+        while low < high {
+            match self.batches[probe].last_offset < offset {
+                true => low = probe + 1,
+                false => high = probe,
+            }
+            probe = low.midpoint(high);
+        }
+        low
     }
 }
 
@@ -205,6 +222,21 @@ mod tests {
                 bytes,
             });
             cache.placed(1);
+        }
+    }
+
+    #[test]
+    fn every_offset_is_found_among_batches_of_any_size() {
+        for step in [1, 2, 7] {
+            let mut cache = Cache::default();
+            assert_eq!(cache.position_of(3), 0);
+            for last_offset in (5..40).step_by(step).chain(50..60) {
+                push(&mut cache, last_offset..last_offset + 1);
+            }
+            for offset in 0..70 {
+                let expected = cache.batches.partition_point(|batch| batch.last_offset < offset);
+                assert_eq!(cache.position_of(offset), expected, "offset {offset} in steps of {step}");
+            }
         }
     }
 

@@ -230,11 +230,10 @@ impl<B: IoBackend> WatchedFetches<B> {
         } else {
             // Boxed, or its state would be moved with every fetch of the forms above.
             Box::pin(self.read_and_wait(bounds, unread, &rank, &mut reads)).await;
-        }
-
-        // The next request shows whether the client has taken the records.
-        for read in &reads {
-            self.partitions.entry(read.part.raft_group).and_modify(|one| one.mark_ready(&mut self.ready));
+            // The next request shows whether the client has taken the records.
+            for read in &reads {
+                self.partitions.entry(read.part.raft_group).and_modify(|one| one.mark_ready(&mut self.ready));
+            }
         }
         reads
     }
@@ -410,6 +409,9 @@ impl<B: IoBackend> WatchedFetches<B> {
         for ((shard, _, raft_group), result) in unread.iter().zip(results) {
             let one = self.partitions.get_mut(raft_group).expect("no partition leaves the table");
             one.end = result.as_ref().ok().filter(|_| is_watched).map(|part| part.high_watermark);
+            if !is_watched {
+                one.mark_ready(&mut self.ready);
+            }
             if let Ok(part) = &result {
                 (one.last_stable, one.high_watermark) = (part.last_stable, part.high_watermark);
             }

@@ -148,11 +148,8 @@ async fn route_batches<B: IoBackend>(
                     };
                     let Some(rejection) = validated else {
                         let client = || (context.client_id.borrow().clone(), context.peer);
-                        context
-                            .shard()
-                            .jobs()
-                            .retention
-                            .warn_of_future_timestamp(raft_group, records, client);
+                        let retention = &context.shard().jobs().retention;
+                        retention.warn_of_future_timestamp(raft_group, records, client);
                         let is_local = context.router().core_of(shard) == context.router().core();
                         routes.push(Route { is_local, shard, raft_group, topic: at, partition: parts.len() });
                         parts.push(without_offsets(number, codes::NONE));

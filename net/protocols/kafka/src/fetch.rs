@@ -181,7 +181,11 @@ pub(crate) fn read_forgotten<T>(
         reader.skip_tags()?;
         Ok((topic, numbers))
     };
-    (0..reader.count(1)?.unwrap_or(0)).map(|_| topic(reader)).collect()
+    let mut forgotten = Vec::new();
+    for _ in 0..reader.count(1)?.unwrap_or(0) {
+        forgotten.push(topic(reader)?);
+    }
+    Ok(forgotten)
 }
 
 /// One partition of a response, without its records.
@@ -261,13 +265,8 @@ impl<'a> FetchReply<'a> {
         if out.capacity() - out.len() < PARTITION_HEAD_BYTES {
             out.reserve(HEAD_BUFFER_BYTES);
         }
-        out.put_i32(fetched.number);
-        out.put_i16(fetched.error);
-        out.put_i64(fetched.high_watermark);
-        out.put_i64(fetched.last_stable);
-        if version >= 5 {
-            out.put_i64(fetched.log_start);
-        }
+        let offsets = [fetched.high_watermark, fetched.last_stable, fetched.log_start];
+        self.writer.partition_head(fetched.number, fetched.error, offsets, version >= 5);
         self.writer.length(aborted.len());
         for transaction in aborted {
             self.writer.out.put_i64(transaction.producer.0);

@@ -143,13 +143,8 @@ pub fn encode_reply(
 
 impl ProducePartitionResult {
     fn write(&self, writer: &mut Writer, version: i16) {
-        writer.out.put_i32(self.number);
-        writer.out.put_i16(self.error);
-        writer.out.put_i64(self.base_offset);
-        writer.out.put_i64(self.append_time_ms);
-        if version >= 5 {
-            writer.out.put_i64(self.log_start);
-        }
+        let values = [self.base_offset, self.append_time_ms, self.log_start];
+        writer.partition_head(self.number, self.error, values, version >= 5);
         if version >= 8 {
             writer.length(self.keyless_records.len());
             for index in &self.keyless_records {

@@ -41,6 +41,20 @@ impl Writer {
         self.out.put_slice(text.unwrap_or_default().as_bytes());
     }
 
+    /// Writes the fields that start a partition's result in Produce and Fetch: its number, its error code and
+    /// three values, of which the log start offset is missing in old versions. One write costs less than five.
+    #[inline]
+    pub(crate) fn partition_head(&mut self, number: i32, error: i16, values: [i64; 3], has_log_start: bool) {
+        let mut head = [0; 30];
+        head[..4].copy_from_slice(&number.to_be_bytes());
+        head[4..6].copy_from_slice(&error.to_be_bytes());
+        head[6..].copy_from_slice(values.map(i64::to_be_bytes).as_flattened());
+        match has_log_start {
+            true => self.out.put_slice(&head),
+            false => self.out.put_slice(&head[..22]),
+        }
+    }
+
     /// Writes an empty list of tagged fields.
     #[inline(always)]
     pub(crate) fn no_tags(&mut self) {

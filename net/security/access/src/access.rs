@@ -147,19 +147,24 @@ impl<B: IoBackend> Access<B> {
     }
 
     /// Calls `decide` with the session and this core's security tables; `None` if there is no session.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn with_session<T>(
         &self,
         decide: impl FnOnce(&mut Session, &SecurityTables) -> T,
     ) -> Option<T> {
         let mut session = self.session.borrow_mut();
-        let session = session.as_mut()?;
-        Some(self.shard.with_view(|view| match self.shard.controller() {
+        session.as_mut().map(|session| self.with_tables(|tables| decide(session, tables)))
+    }
+
+    /// Not inlined, so that a node without security runs only the check for a session.
+    #[inline(never)]
+    fn with_tables<T>(&self, decide: impl FnOnce(&SecurityTables) -> T) -> T {
+        self.shard.with_view(|view| match self.shard.controller() {
             // A node that starts without a quorum publishes no metadata, but an admin must log in to recover
             // it.
-            Some(controller) if view.identity().is_none() => decide(session, controller.view().security()),
-            _ => decide(session, view.security()),
-        }))
+            Some(controller) if view.identity().is_none() => decide(controller.view().security()),
+            _ => decide(view.security()),
+        })
     }
 
     pub(crate) fn now(&self) -> Mono {

@@ -114,6 +114,7 @@ impl<B: IoBackend> Access<B> {
         })
     }
 
+    #[inline(never)]
     fn look_up(&self, tables: &SecurityTables, kind: QuotaKind) -> Option<Quota> {
         let session = self.session.borrow();
         if self.has_migrated.get() || session.as_ref().is_some_and(|session| session.has_local_token()) {
@@ -140,7 +141,11 @@ impl<B: IoBackend> Access<B> {
     /// Counts bytes against the client's quota, and returns its throttle time.
     #[inline]
     pub fn charge(&self, kind: QuotaKind, bytes: usize) -> Duration {
-        let Some(quota) = self.quota(kind) else { return Duration::ZERO };
+        self.quota(kind).map_or(Duration::ZERO, |quota| self.charge_quota(quota, bytes))
+    }
+
+    #[inline(never)]
+    fn charge_quota(&self, quota: Quota, bytes: usize) -> Duration {
         let throttle_time = self.quotas.buckets.charge(quota, bytes, self.now());
         if bytes > 0
             && !throttle_time.is_zero()

@@ -65,11 +65,14 @@ impl<B: IoBackend> Access<B> {
             .borrow()
             .as_ref()
             .is_some_and(|session| session.login.pending.is_some() || bytes > FRAME_BYTES_MAX);
-        if is_limited && self.is_awaiting_login() { self.check_limits(bytes, is_complete) } else { Ok(()) }
+        if is_limited { self.check_limits(bytes, is_complete) } else { Ok(()) }
     }
 
     #[cold]
     fn check_limits(&self, bytes: usize, is_complete: bool) -> Result<()> {
+        if !self.is_awaiting_login() {
+            return Ok(());
+        }
         let refuse = |limit: &str| {
             let message = format!(
                 "a client that has not logged in may send {limit}; configure SASL or a client certificate"
