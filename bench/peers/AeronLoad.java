@@ -25,6 +25,7 @@ public final class AeronLoad implements IdleStrategy {
     private static final int STREAM = 1;
     private static final long PAUSE_NS = 20_000_000;
     private static volatile boolean hasTurn = true;
+    private static volatile boolean isServing = true;
 
     @Override
     public void idle(int workCount) {
@@ -41,19 +42,33 @@ public final class AeronLoad implements IdleStrategy {
     @Override
     public void reset() {}
 
-    public static void main(String[] arguments) {
+    public static void main(String[] arguments) throws InterruptedException {
         int syncLevel = Integer.parseInt(arguments[1]);
         String channel = "aeron:udp?term-length=1m|endpoint=127.0.0.1:" + arguments[2];
         String shared = "/dev/shm/aeron-load-" + ProcessHandle.current().pid();
         var driver = new MediaDriver.Context().aeronDirectoryName(shared).dirDeleteOnShutdown(true)
             .threadingMode(ThreadingMode.INVOKER).termBufferSparseFile(false).ipcTermBufferLength(1 << 20);
         var archive = new Archive.Context().aeronDirectoryName(shared).archiveDirectoryName(arguments[0])
-            .fileSyncLevel(syncLevel).catalogFileSyncLevel(syncLevel).threadingMode(ArchiveThreadingMode.SHARED)
+            .fileSyncLevel(syncLevel).catalogFileSyncLevel(syncLevel).threadingMode(ArchiveThreadingMode.INVOKER)
             .idleStrategySupplier(AeronLoad::new).controlChannel("aeron:udp?endpoint=127.0.0.1:0")
             .replicationChannel("aeron:udp?endpoint=127.0.0.1:0");
-        var control = new AeronArchive.Context().controlRequestChannel(archive.localControlChannel()).controlResponseChannel("aeron:ipc");
-        try (var server = ArchivingMediaDriver.launch(driver, archive);
-             var aeron = Aeron.connect(new Aeron.Context().aeronDirectoryName(server.mediaDriver().aeronDirectoryName()));
+        try (var server = ArchivingMediaDriver.launch(driver, archive)) {
+            // The Archive's duty cycle includes the driver's.
+            Thread serving = Thread.ofPlatform().start(() -> {
+                for (var strategy = new AeronLoad(); isServing; ) strategy.idle(server.archive().invoker().invoke());
+            });
+            try {
+                takeTurns(shared, archive.localControlChannel(), channel);
+            } finally {
+                isServing = false;
+                serving.join();
+            }
+        }
+    }
+
+    private static void takeTurns(String shared, String controlChannel, String channel) {
+        var control = new AeronArchive.Context().controlRequestChannel(controlChannel).controlResponseChannel("aeron:ipc");
+        try (var aeron = Aeron.connect(new Aeron.Context().aeronDirectoryName(shared));
              var client = AeronArchive.connect(control.aeron(aeron))) {
             client.startRecording(channel, STREAM, SourceLocation.REMOTE);
             Publication publication = aeron.addExclusivePublication(channel, STREAM);

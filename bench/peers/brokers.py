@@ -16,6 +16,8 @@ HERE = os.path.dirname(os.path.realpath(__file__))
 ROOT = os.path.dirname(os.path.dirname(HERE))
 TARGET = os.environ.get("CARGO_TARGET_DIR", f"{ROOT}/target")
 PATIENCE_SECONDS = 60
+# Kafka needs 20 s of CPU time to start, and may have only a part of one CPU.
+START_SECONDS_MAX = 180
 # 16 bytes in base64, as Kafka wants them.
 CLUSTER = "flumen-peers-00000000A"
 
@@ -219,7 +221,7 @@ def built(program: str, *what: str) -> str:
 
 def wait_for(process, port, output):
     """Waits until a process listens."""
-    until = time.monotonic() + PATIENCE_SECONDS
+    until = time.monotonic() + START_SECONDS_MAX
     while socket.socket().connect_ex(("127.0.0.1", port)):
         if process.poll() is not None or time.monotonic() > until:
             with open(output) as said:

@@ -11,7 +11,7 @@ from types import ModuleType
 from background import quantile
 from brokers import TARGET
 
-MATPLOTLIB_VERSION = "3.10.7"
+MATPLOTLIB_VERSION = "3.11.2"
 
 
 def pyplot() -> ModuleType:

@@ -10,7 +10,8 @@
                     process, and the disk's flushes for each ack. The nodes and the client share the first CPU.
 
 The second of --cpus has the client or the busy process. It should be the one that takes the disk's interrupts (/proc/interrupts).
-All brokers run throughout, and take turns in interleaved rounds. A load's round is discarded if a turn had over 5 % of steal time.
+All brokers run throughout, and take turns in interleaved rounds. A load's round is discarded for all brokers if a turn had
+over 5 % of steal time. A virtual disk under load can itself cause that much, so a second table includes those rounds.
 
 Set FLUMEN to a flumen binary to skip the build. The benchmark needs a JDK, Maven, librdkafka and the whole machine."""
 
@@ -33,7 +34,7 @@ from brokers import KAFKA_VERSION, Flumen, compiled
 from disk import flushes
 from lineup import bare_responder, cluster, parse
 from parts import RECORD_BYTES, Figures, Load, settle
-from rounds import Turns, round_without_steal
+from rounds import Turns, merge, watched_round
 from table import BARE, CACHED, FLUMEN, FLUSHED, Figure, Results, text
 
 # The length of each load's turn, in units of --seconds. A shard postpones the second write of a burst that fits in 3/8 of its
@@ -172,20 +173,30 @@ def start_brokers(stack: contextlib.ExitStack, options: argparse.Namespace) -> d
 
 def run_rounds(parts: Mapping[str, Turns], loads: list[Load], options: argparse.Namespace) -> bool:
     """Prints the results of all parts, and returns whether each round ran. A failure costs only its own round."""
-    results: Results = {}
+    kept: Results = {}
+    every: Results = {}
     lost: Counter[str] = Counter()
     is_whole, wait = True, partial(settle, loads, options.dir, SETTLE_SECONDS)
     for number in range(1, options.rounds + 1):
         for name, turns in parts.items():
+            found: Results = {}
             try:
-                lost[f"{name}: rounds with steal time"] += not round_without_steal(results, turns, number, wait)
+                is_spoiled = watched_round(found, turns, number, wait)
             except RuntimeError as error:
                 print(error, file=sys.stderr)
                 lost[f"{name}: rounds that failed"] += 1
                 is_whole = False
+                continue
+            merge(every, found)
+            if is_spoiled:
+                lost[f"{name}: rounds with steal time"] += 1
+            else:
+                merge(kept, found)
     columns = list(dict.fromkeys(column for turns in parts.values() for column in turns))
     ratios = {f"÷ {column}": (FLUMEN, column) for column in columns if column != FLUMEN}
-    print(text(results, columns, ratios), "", *(f"{what}: {count}" for what, count in (+lost).items()), sep="\n", flush=True)
+    print(text(kept, columns, ratios), "", *(f"{what}: {count}" for what, count in lost.items()), sep="\n", flush=True)
+    if spoiled := {figure: found for figure, found in every.items() if found != kept.get(figure)}:
+        print("", "With the rounds that had steal time:", "", text(spoiled, columns, ratios), "", sep="\n", flush=True)
     return is_whole
 
 
