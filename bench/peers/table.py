@@ -39,7 +39,7 @@ def short(value):
     if value >= 1e6:
         return f"{value / 1e6:.2f} M"
     if value >= 1e4:
-        return f"{value / 1e3:.0f} k"
+        return f"{value / 1e3:.{0 if value >= 1e5 else 1}f} k"
     return f"{value:,.{0 if value >= 100 else 1 if value >= 10 else 2}f}"
 
 
