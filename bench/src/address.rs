@@ -7,7 +7,7 @@ use flumen_model::error::Result;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 /// This process's loopback address: one of 2^22 other than 127.0.0.1, one per possible process id.
-fn own() -> Ipv4Addr {
+pub(crate) fn own() -> Ipv4Addr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 64 | high & 0x3f, middle, low)
 }

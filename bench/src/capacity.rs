@@ -94,7 +94,7 @@ impl Subject {
         let free = sys::free_bytes(scratch.path()).map_err(|e| failed("failed to read the free space", e))?;
         Ok(Subject {
             address: kafka.to_string(),
-            security: start.client_security()?,
+            security: read_credentials(start.credentials.as_deref())?,
             io_backend: backend.name(),
             volume: args.max_bytes.min(free / 2),
             own: Some((node, scratch)),

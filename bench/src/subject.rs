@@ -25,8 +25,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The host in the certificates of the nodes that the benchmark starts.
-pub const SECURED_HOST: &str = "127.0.0.1";
+/// The host in the certificates of the nodes that the benchmark starts, which is where they listen.
+pub fn secured_host() -> String {
+    crate::address::own().to_string()
+}
 
 /// When a request counts as complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,14 +180,7 @@ impl Start {
 
     /// The same with the `files` of [`Nodes::init_security`], and the admin's login.
     pub(crate) fn secured(self, files: &Path) -> Start {
-        Start { security: Some(files.join(SECURED_HOST)), credentials: Some(files.join("admin")), ..self }
-    }
-
-    /// The benchmark's TLS settings and login.
-    pub(crate) fn client_security(&self) -> Result<Security> {
-        let security = read_credentials(self.credentials.as_deref())?;
-        // A started node listens on a loopback address of its own, which its certificate does not name.
-        if self.server.is_none() { security.with_server_name(SECURED_HOST) } else { Ok(security) }
+        Start { security: Some(files.join(secured_host())), credentials: Some(files.join("admin")), ..self }
     }
 }
 
@@ -199,7 +194,7 @@ pub trait Nodes: Send + Sync {
     /// Connects to or starts a node, and returns when it is ready.
     fn open(&self, start: &Start) -> Result<Box<dyn Node>>;
 
-    /// Writes the files of `flumen security init` for [`SECURED_HOST`] into `dir`.
+    /// Writes the files of `flumen security init` for [`secured_host`] into `dir`.
     fn init_security(&self, _dir: &Path) -> Result<()> {
         Err(needs_own_node())
     }

@@ -2,7 +2,9 @@
 //! killed with SIGKILL at the end. The binary supplies the command, so this module knows no flags.
 
 use super::native::NativeNode;
-use super::{IdleConnections, Load, Node, Nodes, Reader, Start, Storm, needs_own_node, secured};
+use super::{
+    IdleConnections, Load, Node, Nodes, Reader, Start, Storm, needs_own_node, read_credentials, secured,
+};
 use crate::address;
 use crate::drive::Target;
 use crate::error::failed;
@@ -56,7 +58,7 @@ impl ChildNodes {
 
 impl Nodes for ChildNodes {
     fn open(&self, start: &Start) -> Result<Box<dyn Node>> {
-        let security = start.client_security()?;
+        let security = read_credentials(start.credentials.as_deref())?;
         if let Some(address) = &start.server {
             let mut node = NativeNode::connect_secure(address, &security)?;
             let names = node.topic_names()?;

@@ -6,7 +6,7 @@ mod members;
 use crate::machine;
 use flumen_bench::args::Common;
 use flumen_bench::cluster::Members;
-use flumen_bench::subject::{ChildNodes, SECURED_HOST, Start};
+use flumen_bench::subject::{ChildNodes, Start, secured_host};
 use flumen_bench::{BenchArgs, Launchers};
 use flumen_cli::args::Cli;
 use flumen_cli::commands::credentials;
@@ -67,7 +67,7 @@ fn launchers(common: &Common) -> Launchers {
 
 fn security_init_command(program: &Path, dir: &Path) -> Command {
     let mut command = Command::new(program);
-    command.args(["security", "init"]).arg(dir).args(["--hosts", SECURED_HOST]);
+    command.args(["security", "init"]).arg(dir).args(["--hosts", &secured_host()]);
     command
 }
 
