@@ -23,6 +23,7 @@ mod tests;
 mod timers;
 mod transfer;
 mod wake;
+mod worker_turns;
 
 pub use crate::real::affinity::{confine_process, cpus_allowed, cpus_pinnable};
 pub use crate::real::cores::{SPIN_ALWAYS, SPIN_DEDICATED};

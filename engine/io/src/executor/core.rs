@@ -8,7 +8,8 @@
 //!
 //! **Idling.** An idle core spins for a while if it has a dedicated CPU and spinning has recently paid off.
 //! It never spins while an urgent durable write is in flight, because the kernel worker or helper thread that
-//! completes the write needs this CPU. A core that spins without a limit yields the CPU between polls.
+//! completes the write needs this CPU. A core that spins without a limit yields the CPU between polls, and a
+//! busy core yields it between iterations during such a write.
 
 use super::arena;
 use super::buf::CoreBuf;
@@ -17,6 +18,7 @@ use super::reactor::Reactor;
 use super::spin::Spin;
 use super::timers::{self, Timers};
 use super::wake::{self, WakeQueue};
+use super::worker_turns::WorkerTurns;
 use crate::check::OnDrop;
 use crate::real::clock::{mono, recent};
 use crate::real::cores::SPIN_ALWAYS;
@@ -52,6 +54,7 @@ pub(crate) struct Core {
     pub(super) receive_buffers: Pool<BytesMut, { 1 << 20 }>,
     wake_queue: Arc<WakeQueue>,
     spin: Spin,
+    worker_turns: WorkerTurns,
     /// All live tasks, so that they can be dropped when the core stops.
     tasks: RefCell<Slab<Waker>>,
     yielded: RefCell<VecDeque<Waker>>,
@@ -75,6 +78,7 @@ impl Core {
             receive_buffers: Pool::new(),
             wake_queue,
             spin: Spin::new(spin),
+            worker_turns: WorkerTurns::default(),
             tasks: RefCell::default(),
             yielded: RefCell::default(),
             has_expired_timers: Cell::new(false),
@@ -184,12 +188,21 @@ impl Core {
             self.idle();
         } else {
             self.reactor.submit();
+            self.give_worker_a_turn();
         }
         self.has_expired_timers.set(self.timers.fire(mono()));
         self.wake_queue.drain_woken();
         let yielded = self.yielded.borrow_mut().pop_front();
         if let Some(waker) = yielded {
             waker.wake();
+        }
+    }
+
+    fn give_worker_a_turn(&self) {
+        if self.reactor.has_urgent_write() && self.worker_turns.is_worthwhile(recent()) {
+            let began = mono();
+            std::thread::yield_now();
+            self.worker_turns.record(began, mono());
         }
     }
 

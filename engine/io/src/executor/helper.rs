@@ -20,7 +20,7 @@ pub(crate) struct Helper {
 }
 
 impl Helper {
-    /// Starts the threads. Call this before pinning the current thread, or they inherit its affinity.
+    /// Starts the threads. They inherit the affinity of the current thread.
     pub(crate) fn start(name: &str, threads: usize) -> io::Result<Helper> {
         let (calls, waiting) = mpsc::channel();
         let waiting = Arc::new(Mutex::new(waiting));

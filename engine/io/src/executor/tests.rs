@@ -72,6 +72,29 @@ fn a_polling_core_completes_durable_writes_and_does_not_sleep_when_idle() {
     run_between(&CoreConfig { spin: SPIN_ALWAYS, ..config() }, |_| {}, main, |_| {});
 }
 
+#[test]
+fn the_thread_that_flushes_a_durable_write_may_use_only_the_cores_cpu() {
+    fn field(task: &Path, name: &str) -> Option<String> {
+        let status = std::fs::read_to_string(task.join("status")).ok()?;
+        status.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
+    }
+    let main = |backend: CoreBackend, dir: PathBuf| async move {
+        let file = backend.open(&dir.join("file"), Access::DURABLE).await.unwrap();
+        file.write_at(backend.buf(BLOCK_BYTES), 0, Durability::Durable).await.0.unwrap();
+        let core = Path::new("/proc/thread-self");
+        let name = match backend.io_uring_enters() {
+            Some(_) => format!("iou-wrk-{}", field(core, "Pid:").unwrap()),
+            None => "writer-0".to_owned(),
+        };
+        let tasks = std::fs::read_dir("/proc/self/task").unwrap().map(|task| task.unwrap().path());
+        let workers = tasks.filter(|task| field(task, "Name:").as_ref() == Some(&name));
+        let mut cpus = Vec::from_iter(workers.filter_map(|task| field(&task, "Cpus_allowed_list:")));
+        cpus.dedup();
+        assert_eq!(cpus, [field(core, "Cpus_allowed_list:").unwrap()]);
+    };
+    run_between(&CoreConfig { dsync: DsyncMethod::WriteFlush, ..config() }, |_| {}, main, |_| {});
+}
+
 async fn never_runs(_: CoreBackend) {
     unreachable!("no main starts with an invalid configuration");
 }

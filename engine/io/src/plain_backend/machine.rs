@@ -2,6 +2,7 @@
 
 use super::poller::Poller;
 use crate::executor::{self, Core, CoreBackend, CoreConfig, CoreRxHalf, CoreTxHalf, Helper, Reactor};
+use crate::real::dsync::DsyncMethod;
 use crate::real::{affinity, cores};
 use crate::traits::{self, Machine};
 use std::future::Future;
@@ -19,7 +20,11 @@ pub struct PlainMachine {
 
 impl PlainMachine {
     /// A machine of at most `config.cpus.len()` cores.
-    pub fn new(config: CoreConfig) -> PlainMachine {
+    pub fn new(mut config: CoreConfig) -> PlainMachine {
+        // A blocking write issues its flush from the calling thread, so one call suits every drive.
+        if config.dsync == DsyncMethod::ByDrive {
+            config.dsync = DsyncMethod::ODsync;
+        }
         PlainMachine { config }
     }
 }
@@ -44,7 +49,8 @@ impl Machine for PlainMachine {
 /// Creates a core with an epoll reactor on this thread.
 fn core(core: traits::Core, config: &CoreConfig) -> io::Result<Rc<Core>> {
     let helper = Helper::start(&format!("helper-{}", core.0), HELPERS)?;
-    let writer = Helper::start(&format!("writer-{}", core.0), 1)?;
     affinity::pin(config.cpus[core.0])?;
+    // The writer inherits this CPU. On any other, a busy process could delay it.
+    let writer = Helper::start(&format!("writer-{}", core.0), 1)?;
     Core::new(|event| Ok(Reactor::Plain(Rc::new(Poller::new(event, writer)?))), helper, config.spin)
 }

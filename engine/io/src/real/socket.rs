@@ -113,6 +113,13 @@ fn advance(slices: &mut [Bytes], mut sent: usize) {
 
 /// Sends as much of the leading slices as the kernel accepts without blocking.
 fn send(fd: RawFd, slices: &[Bytes]) -> io::Result<usize> {
+    const FLAGS: libc::c_int = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+    // Most responses are one slice, for which the kernel need not copy a header and a vector.
+    if let [only] = slices {
+        // SAFETY: the pointer and length are within the slice, which the kernel only reads.
+        let sent = unsafe { libc::send(fd, only.as_ptr().cast(), only.len().min(BYTES_PER_YIELD), FLAGS) };
+        return usize::try_from(sent).map_err(|_| io::Error::last_os_error());
+    }
     let mut vectors = [libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 }; SLICES_PER_CALL];
     let mut count = 0;
     let mut bytes = 0;
@@ -131,7 +138,7 @@ fn send(fd: RawFd, slices: &[Bytes]) -> io::Result<usize> {
     message.msg_iovlen = count;
     // SAFETY: the header points to `count` vectors, each within a slice that outlives the call; the kernel
     // only reads them.
-    let sent = unsafe { libc::sendmsg(fd, &message, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) };
+    let sent = unsafe { libc::sendmsg(fd, &message, FLAGS) };
     usize::try_from(sent).map_err(|_| io::Error::last_os_error())
 }
 

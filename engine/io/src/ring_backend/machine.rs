@@ -43,10 +43,9 @@ impl Machine for RingMachine {
 /// Creates a core with an io_uring reactor on this thread.
 fn core(core: traits::Core, config: &CoreConfig) -> io::Result<Rc<Core>> {
     let helper = Helper::start(&format!("helper-{}", core.0), 1)?;
-    let helper_cpus = affinity::own_set()?;
     affinity::pin(config.cpus[core.0])?;
     let (uring, _) = ring()?;
-    // The kernel's workers of this ring run where its helper does. Without this, they may use any CPU.
-    let _ = uring.submitter().register_iowq_aff(&helper_cpus);
+    // A kernel worker of this ring issues each fsync. On any other CPU, a busy process could delay it.
+    let _ = uring.submitter().register_iowq_aff(&affinity::own_set()?);
     Core::new(|event| Ok(Reactor::Ring(Rc::new(Ring::new(uring, event)))), helper, config.spin)
 }

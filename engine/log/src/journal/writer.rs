@@ -89,6 +89,7 @@ pub(super) struct State {
     pub(super) rolls_at_mark: bool,
     /// The writes since the journal was last idle for [`JournalSpec::mark_idle`].
     burst_writes: u64,
+    last_write_bytes: usize,
     skipped: Option<Range<Lsn>>,
     proven_end: Lsn,
     running: bool,
@@ -179,6 +180,7 @@ impl<B: IoBackend> Journal<B> {
             is_mark_due: false,
             rolls_at_mark: false,
             burst_writes: 0,
+            last_write_bytes: 0,
             skipped: None,
             proven_end: Lsn(0),
             running: false,
@@ -305,9 +307,7 @@ impl<B: IoBackend> Journal<B> {
                 Some(built) => self.write(built, &mut scratch, &mut on_durable).await,
                 None => match self.next_work(&mut idle, &is_redundant).await {
                     WriterAction::Write => {
-                        if self.state.borrow().queue.fills(LARGE_WRITE_BYTES) {
-                            // Building a large write takes time, so tasks that were just woken to send acks
-                            // run first.
+                        if self.state.borrow().should_send_acks_first() {
                             self.backend.yield_now().await;
                         }
                         self.write_next(&mut scratch, false, &mut on_durable).await
@@ -499,6 +499,7 @@ impl<B: IoBackend> Journal<B> {
     fn count(&self, bytes: usize, measured: usize, frames: u64, taken: Dequeued, mark: bool) {
         let mut state = self.state.borrow_mut();
         state.unmarked = !mark;
+        state.last_write_bytes = bytes;
         state.burst_writes += u64::from(!mark);
         state.stats.count_write(bytes, bytes - measured);
         state.stats.appends += taken.appends;
@@ -625,6 +626,13 @@ impl State {
         let durability = if self.expedited { Durability::Durable } else { Durability::Background };
         self.expedited &= !self.queue.is_empty();
         durability
+    }
+
+    /// Whether the tasks that the last write has woken run before the next one is built. A large build would
+    /// delay the acks of a small write noticeably. After a large write it would not, and sending its many
+    /// acks first would leave the drive idle.
+    fn should_send_acks_first(&self) -> bool {
+        self.last_write_bytes < LARGE_WRITE_BYTES / 2 && self.queue.fills(LARGE_WRITE_BYTES)
     }
 
     /// Whether an idle journal must write a mark: data was written since the last mark, or lazy appends are
