@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from urllib.request import urlopen
 
-from brokers import TARGET, free_ports
+from brokers import TARGET, compiled, free_ports
 from counters import Callgrind, Counts, MemoryCounter
 from raw_clients import KafkaClient, SessionConsumer, batch_of
 from secured import HOST, init
@@ -20,6 +20,8 @@ from secured import HOST, init
 SETTINGS = ["spin_us=0", "journal_bytes=64MiB", "cache_bytes=32MiB", "limits.slow_drive_ms_min=0", "console=off"]
 SINGLE = batch_of(1, 256)
 START_SECONDS, QUIESCE_SECONDS = 90, 1.5
+# The factor of slow_clock.c.
+SLOWDOWN = 4
 # The partitions of a topic, by the Kafka address of their leader.
 Leaders = dict[str, list[int]]
 
@@ -118,7 +120,8 @@ def per_unit(total: Callable[[], float], load: Callable[[], float], rounds: int 
 
 def replication(flumen: str, scratch: Path) -> Counts:
     callgrind = Callgrind(scratch)
-    with started([*callgrind.command, flumen], "--shards=1", "--io-backend=plain") as cluster:
+    slow_clock = f"LD_PRELOAD={compiled('slow_clock', '-shared', '-fPIC', '-ldl')}"
+    with started(["env", slow_clock, *callgrind.command, flumen], "--shards=1", "--io-backend=plain") as cluster:
 
         def count(topic: str, partitions: int, rounds: int, pause: float) -> float:
             leaders = cluster.create(topic, partitions)
@@ -127,7 +130,7 @@ def replication(flumen: str, scratch: Path) -> Counts:
             )
 
         yield "three nodes, a record in a tight loop: instructions", count("busy", 1, 300, 0)
-        yield "three nodes, a record a second per partition: instructions", count("quiet", 96, 3, 1.1)
+        yield "three nodes, a record a second per partition: instructions", count("quiet", 96, 3, 1.1 * SLOWDOWN)
 
 
 def fetch_session(flumen: str, scratch: Path) -> Counts:
