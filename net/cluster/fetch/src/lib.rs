@@ -6,7 +6,7 @@
 //!
 //! | The fetch has | It waits | Without that form |
 //! |---|---|---|
-//! | one partition, on the client's core, with records in memory | not at all (`ShardFetches::read_cached`) | a fetch costs 2,500 more instructions and 4 more allocations |
+//! | one partition, on the client's core, with records in memory | not at all (`ShardFetches::read_cached`) | the read, its RPC and its watch take 4,650 instructions, a third of the fetch |
 //! | one partition, and another client of its core waits for the same record | for one delayed fetch that they share (`shared.rs`) | each of 1,000 subscribers costs 26,000 instructions and 17 allocations per record, mostly on one shard |
 //! | up to three partitions, all on one shard | in a delayed fetch (`delayed.rs`) | a record costs two more messages between cores |
 //! | some bytes but not `bytes_min`, after several changes | in a delayed fetch on each shard (`WatchedFetches::gather`) | each append causes a read of all earlier ones: 46,000 instructions per append if 1,000 are needed |
